@@ -145,6 +145,11 @@ enum Command {
     Trace(determinism::TraceArguments),
 }
 
+/// The definition of the command line, from which its reference page is generated.
+pub fn command() -> clap::Command {
+    Arguments::command()
+}
+
 /// Parses the process arguments and runs the command.
 pub fn main() -> ExitCode {
     // clap exits with 2 on a usage error, and with 0 after help or version.

@@ -1,5 +1,6 @@
 //! The known bugs and the workaround of each cause.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_observe::judge::cause;
 use tidegate_scenario::ProfileName;
@@ -42,12 +43,13 @@ const SCENARIOS: &[(&str, &str)] = known_bugs![
 ];
 
 /// A documented bug with the same cause.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct KnownBug {
     /// Whether it is the bug of a client that the traffic does not fit.
     pub(crate) other_client: bool,
     /// Its scenario in the repository.
     pub(crate) scenario: String,
+    /// The bug, in one sentence.
     pub(crate) about: &'static str,
     /// Where the bug is, or was reported.
     pub(crate) source: &'static str,

@@ -35,9 +35,10 @@ use tidegate_scenario::ProfileName;
 
 pub use capture::{Capture, CaptureError, Format};
 pub use ending::Replay;
+pub use incident::cause::{Description, incident_causes};
 pub use report::{BatchReport, Diagnosis, Explanation, Finding, Reproduction, Role};
 pub use sketch::{Candidate, Sketch};
-pub use verdict::{Confidence, Kind};
+pub use verdict::{Confidence, Kind, batch_failures};
 
 /// What the user knows about the client. None of it is on the wire.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_report::text::count;
@@ -25,18 +26,23 @@ const DEFAULT_TIMEOUT: Time = Time::from_secs(5);
 const SAME_BURST: Time = Time::from_millis(100);
 
 /// What became of the publishes.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct PublishTotals {
+    /// The publishes that asked for a PubAck.
     pub(crate) published: u64,
+    /// Those that got one.
     pub(crate) acknowledged: u64,
     /// Those of the acknowledged that the stream already had.
     pub(crate) duplicates: u64,
+    /// Those that got an error.
     pub(crate) rejected: u64,
+    /// Those that got no reply.
     pub(crate) unanswered: u64,
-    /// Too recent for a verdict when the capture ends.
+    /// Those that were too recent for a verdict when the capture ended.
     pub(crate) in_flight: u64,
+    /// Those whose reply the capture does not show in full.
     pub(crate) unreadable: u64,
-    /// From a publish's arrival to its ack.
+    /// The longest time from a publish's arrival to its ack.
     pub(crate) slowest_ack_ns: Option<u64>,
 }
 

@@ -2,13 +2,14 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Tally;
 use crate::tally::Group;
 
 /// The result of a hunt. `Display` renders it for a terminal or a failed test.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Report {
     /// The number of seeds checked.
@@ -31,7 +32,7 @@ pub struct Report {
 }
 
 /// One cause of failure, with a shrunk scenario that reproduces it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Finding {
     /// The class of failure, such as `stall` or `violation`.
@@ -84,7 +85,7 @@ pub struct Finding {
 }
 
 /// Whether a real server does what the model did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Confirmed {
@@ -97,7 +98,7 @@ pub enum Confirmed {
 }
 
 /// A cause of failure that was counted but not shrunk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct FilteredCause {
     /// The class of failure.
@@ -111,7 +112,7 @@ pub struct FilteredCause {
 }
 
 /// How often a protocol state was reached.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Coverage {
     /// The name of the state.

@@ -1,15 +1,19 @@
 //! A mean over repeats, with its confidence interval.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use statrs::distribution::{ContinuousCDF as _, StudentsT};
 use tidegate_observe::measure::rounded;
 use tidegate_report::statistics::mean_and_variance;
 
-/// The mean of a non-negative metric and its 95 % confidence interval (Student's t). One value has no interval.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+/// The mean of a metric over repeats, and its 95 % confidence interval (Student's t).
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub(crate) struct Estimate {
+    /// The mean.
     pub(crate) mean: f64,
+    /// The lower end of the interval. Null for a single run.
     pub(crate) low: Option<f64>,
+    /// The upper end of the interval. Null for a single run.
     pub(crate) high: Option<f64>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_report::World;
 use tidegate_scenario::{Calibration, Slo, Spec};
@@ -13,29 +14,41 @@ use crate::workload;
 const FORMAT: u32 = 1;
 
 /// The fields that the documents of all studies share.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct Header {
+    /// The version of this format: 1.
     format: u32,
+    /// The version of tidegate that wrote it.
     tool_version: &'static str,
+    /// Where the runs took place.
     pub(crate) world: World,
+    /// The scenario's path, as given.
     pub(crate) file: String,
+    /// The load, in one line.
     pub(crate) workload: String,
     /// The machines, as far as they are known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hardware: Option<String>,
+    /// The seed of the first repeat.
     pub(crate) seed: u64,
+    /// The hash of the scenario, as 16 hexadecimal digits.
     pub(crate) config_hash: String,
-    /// The name and origin of the simulator's calibration.
+    /// The name and origin of the simulator's calibration. Null without one.
     pub(crate) calibration: Option<String>,
     /// Whether the calibration is the user's own.
     #[serde(skip)]
     pub(crate) is_calibrated: bool,
+    /// The objectives. Null without any.
     pub(crate) slo: Option<String>,
+    /// The command that repeats the study, with the same exit code.
     pub(crate) replay: String,
+    /// The number of runs. A simulation counts once, however many phases use it.
     pub(crate) runs: usize,
+    /// Whether the study ended early.
     pub(crate) partial: bool,
+    /// The method and its caveats.
     pub(crate) notes: Vec<String>,
-    /// `None` for NATS load, whose reports add figures and caveats of their own.
+    /// The protocol, unless it is NATS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) protocol: Option<String>,
     /// The journal of a complete study, which is needed until the results are saved.

@@ -25,6 +25,7 @@ mod sample;
 pub mod sweep;
 pub mod tune;
 mod vary;
+mod warning;
 mod workload;
 
 pub use document::{Document, Study};

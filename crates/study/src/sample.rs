@@ -1,5 +1,6 @@
 //! The few figures that a study keeps of each run, and their summary over repeats.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_observe::measure::{BatchOutcome, Distribution, NodeUsage};
 use tidegate_report::text::{count, error_code, short};
@@ -11,19 +12,24 @@ use crate::document::{nanoseconds, rate};
 use crate::estimate::Estimate;
 use crate::workload::{burst_messages, has_disruptions};
 
-/// The warning that the runs behind an answer disagree.
-pub(crate) const UNSTABLE: &str = "unstable";
-
 /// How a run went, from best to worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Status {
+    /// The load is carried, and the SLO is met.
     #[default]
     Ok,
+    /// An objective is missed.
     MissesSlo,
+    /// The publishers, a consumer or a replica fall behind.
     Overloaded,
+    /// A publisher gave up, messages were rejected or lost without a fault, or nothing was measured.
     Failed,
+    /// A publisher stalled.
     Stall,
+    /// A guarantee was broken.
     Violation,
 }
 
@@ -41,42 +47,55 @@ impl Status {
 }
 
 /// The figures of one run. Latency is response time for open-loop load, otherwise ack latency.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Sample {
+    /// How the run went.
     pub(crate) status: Status,
     /// Why the status is not `ok`.
     pub(crate) problem: Option<String>,
+    /// Acknowledged messages per second.
     pub(crate) throughput_per_second: f64,
+    /// Acknowledged payload bytes per second.
     pub(crate) bytes_per_second: f64,
+    /// The median response time of an open loop, or ack latency of a closed one.
     pub(crate) p50_ns: Option<f64>,
+    /// The 99th percentile of the same latency.
     pub(crate) p99_ns: Option<f64>,
+    /// The 99.9th percentile of the same latency.
     pub(crate) p999_ns: Option<f64>,
+    /// The fastest ack.
     pub(crate) min_ack_latency_ns: Option<f64>,
+    /// The longest wait on a full window.
     pub(crate) longest_wait_ns: f64,
+    /// Messages that were published but not stored. Null if that was not verified.
     pub(crate) lost: Option<u64>,
+    /// The share of the messages that gaps reported missing.
     pub(crate) gap_rate: f64,
+    /// The median flow that the server granted.
     pub(crate) granted_flow: Option<f64>,
     /// Of a simulation: the messages stored per second, from the end of the warm-up until publishing stops.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stored_per_second: Option<f64>,
-    /// The time until stored, in a simulation.
+    /// The 99th percentile of the time until a message is stored, in a simulation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stored_p99_ns: Option<f64>,
-    /// Of the slowest consumer group, if there are consumers.
+    /// The 99th percentile of the slowest consumer group's end-to-end latency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end_p99_ns: Option<f64>,
-    /// Of all consumer groups.
+    /// Messages delivered per second, to all consumer groups together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) delivered_per_second: Option<f64>,
-    /// The measured value of each objective.
+    /// The measured value of each objective, in order.
     pub(crate) slo_values: Vec<Option<f64>>,
-    /// The worst objective's value relative to its bound; above 1 it is missed.
+    /// The worst objective's value relative to its bound. Above 1, the objective is missed.
     pub(crate) slo_ratio: f64,
-    /// Warning codes.
+    /// The codes of the warnings.
     pub(crate) warnings: Vec<String>,
+    /// The 99th percentile of the ack latency, whatever the load.
     #[serde(default)]
     pub(crate) ack_p99_ns: Option<f64>,
+    /// The 99th percentile of the response time, whatever the load.
     #[serde(default)]
     pub(crate) response_p99_ns: Option<f64>,
     /// Flow acks per published message.
@@ -85,7 +104,7 @@ pub struct Sample {
     /// How often a stream got a new leader.
     #[serde(default)]
     pub(crate) leader_changes: usize,
-    /// When that last happened, since the start of the run.
+    /// When the last leader was elected, since the start of the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_election_ns: Option<f64>,
     /// The cause of a violation, or of a stall that no outage explains.
@@ -94,15 +113,16 @@ pub struct Sample {
     /// The error codes and statuses that the servers replied with.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) errors: Vec<u16>,
-    /// Of a simulated cluster.
+    /// The load on each node of a simulated cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) nodes: Vec<NodeUsage>,
+    /// The number of gaps that publishers saw.
     #[serde(default)]
     pub(crate) gaps: u64,
     /// Jain's index over the publishers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) fairness: Option<f64>,
-    /// Of the slowest probed operation.
+    /// The 99th percentile of the slowest probed operation's latency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) api_p99_ns: Option<f64>,
     /// CPU time per published message of all servers together.
@@ -392,35 +412,56 @@ fn overload(result: &RunResult) -> Option<(Status, String)> {
 }
 
 /// The repeats of one setting. Its status is that of the worst repeat.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Summary {
+    /// The number of repeats.
     pub(crate) runs: usize,
+    /// How the worst repeat went.
     pub(crate) status: Status,
+    /// Why the status is not `ok`.
     pub(crate) problem: Option<String>,
+    /// Acknowledged messages per second.
     pub(crate) throughput_per_second: Option<Estimate>,
+    /// Acknowledged payload bytes per second.
     pub(crate) bytes_per_second: Option<Estimate>,
+    /// The median response time of an open loop, or ack latency of a closed one.
     pub(crate) p50_ns: Option<Estimate>,
+    /// The 99th percentile of the same latency.
     pub(crate) p99_ns: Option<Estimate>,
+    /// The 99.9th percentile of the same latency.
     pub(crate) p999_ns: Option<Estimate>,
+    /// The longest wait on a full window.
     pub(crate) longest_wait_ns: Option<Estimate>,
+    /// Messages that were published but not stored. Null if that was not verified.
     pub(crate) lost: Option<Estimate>,
+    /// The share of the messages that gaps reported missing.
     pub(crate) gap_rate: Option<Estimate>,
+    /// The 99th percentile of the ack latency, whatever the load.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ack_p99_ns: Option<Estimate>,
+    /// The 99th percentile of the response time, whatever the load.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) response_p99_ns: Option<Estimate>,
+    /// Flow acks per published message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) acks_per_message: Option<f64>,
+    /// The cause of a violation, or of a stall that no outage explains.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
+    /// The 99th percentile of the time until a message is stored, in a simulation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stored_p99_ns: Option<Estimate>,
+    /// The 99th percentile of the slowest consumer group's end-to-end latency.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end_to_end_p99_ns: Option<Estimate>,
+    /// Messages delivered per second, to all consumer groups together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) delivered_per_second: Option<Estimate>,
+    /// The median flow that the server granted.
     pub(crate) granted_flow: Option<f64>,
+    /// The worst objective's value relative to its bound. Above 1, the objective is missed.
     pub(crate) slo_ratio: f64,
+    /// The codes of the warnings.
     pub(crate) warnings: Vec<String>,
 }
 

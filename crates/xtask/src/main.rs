@@ -5,21 +5,17 @@
 mod clients;
 mod leader_changes;
 mod live_figures;
+mod reference;
 mod third_party;
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use schemars::schema_for;
-use serde_json::Value;
-use tidegate::types::report::{Comparison, ResultFile};
-use tidegate::types::scenario::{scenario_schema, workload_schema};
-
 const USAGE: &str = "\
 Usage: cargo xtask <TASK>
 
 Tasks:
-  generate        Write the JSON Schemas, THIRD-PARTY.md, docs/clients.md and docs/internals/live-figures.md
+  generate        Write docs/reference, the JSON Schemas, THIRD-PARTY.md, docs/clients.md and docs/internals/live-figures.md
   clients         Write only docs/clients.md
   leader-changes  Simulate leader changes and write docs/internals/leader-changes.md
   live-figures    Measure workloads/ on local servers, then generate (run it with `make live-tables`)";
@@ -40,32 +36,21 @@ fn main() -> ExitCode {
         }
     };
     for (name, text) in files {
-        std::fs::write(top().join(name), text).unwrap();
+        let path = top().join(&name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
         println!("{name}");
     }
     ExitCode::SUCCESS
 }
 
 /// A path relative to the repository root, and its contents.
-type Generated = (&'static str, String);
+type Generated = (String, String);
 
 /// The files that are quick to derive from the sources.
 fn generated() -> Vec<Generated> {
-    let json = |schema: &Value| format!("{schema:#}\n");
-    let mut files = vec![
-        ("docs/scenario.schema.json", json(scenario_schema())),
-        ("docs/workload.schema.json", json(&workload_schema())),
-        (
-            "docs/result.schema.json",
-            json(schema_for!(ResultFile).as_value()),
-        ),
-        (
-            "docs/comparison.schema.json",
-            json(schema_for!(Comparison).as_value()),
-        ),
-        third_party::document(),
-        clients::document(),
-    ];
+    let mut files = reference::documents();
+    files.extend([third_party::document(), clients::document()]);
     files.extend(live_figures::documents());
     files
 }

@@ -23,6 +23,7 @@ mod wording;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::publisher::ControlFrame;
@@ -51,7 +52,7 @@ const JSON_DOCUMENT: &str =
     "is one JSON document; write one entry per line, for example with `jq -c '.[]'`";
 
 /// A kind of capture.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Format {

@@ -39,10 +39,20 @@ pub(crate) const QUORUM_LOST: &str = "quorum-lost";
 pub(crate) const LEADER_CHANGED: &str = "leader-changed";
 pub(crate) const SERVER_ERROR: &str = "server-error";
 
-pub(crate) struct Description {
-    pub(crate) id: &'static str,
-    pub(crate) meaning: &'static str,
-    pub(crate) remedy: &'static str,
+/// A cause in a connection, a stream or a server.
+#[non_exhaustive]
+pub struct Description {
+    /// Its identifier.
+    pub id: &'static str,
+    /// What happened, as a phrase.
+    pub meaning: &'static str,
+    /// What to do about it.
+    pub remedy: &'static str,
+}
+
+/// Every cause that a diagnosis can find around a publisher.
+pub const fn incident_causes() -> &'static [Description] {
+    ALL
 }
 
 pub(crate) fn describe(cause: &str) -> Option<&'static Description> {

@@ -1,5 +1,6 @@
 //! What each incident means for a publisher that the capture does not show, and what can lead to it.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::cause::{
@@ -26,11 +27,15 @@ pub(crate) enum Harm {
 }
 
 /// What each kind of publisher sees.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
 pub(crate) struct Effects {
+    /// A publisher that waits for each PubAck.
     pub(crate) sync: &'static str,
+    /// A publisher with many PubAcks pending.
     pub(crate) r#async: &'static str,
+    /// A fast-ingest publisher.
     pub(crate) fast: &'static str,
+    /// A core NATS publisher, which gets no replies.
     pub(crate) core: &'static str,
 }
 

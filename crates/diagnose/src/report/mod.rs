@@ -5,6 +5,7 @@ mod warnings;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::diagram::Diagram;
 use tidegate_core::machine::Time;
@@ -28,12 +29,15 @@ const MAX_BATCHES_PER_FINDING: usize = 20;
 /// The cause of a finding whose explanations fit equally well.
 pub(crate) const UNKNOWN: &str = "unknown";
 
-/// What a capture shows. `docs/stalls.md` describes its JSON form.
-#[derive(Clone, Debug, Serialize)]
+/// What a capture shows.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Diagnosis {
+    /// The overall result.
     pub(crate) verdict: Verdict,
+    /// The input files.
     pub(crate) captures: Vec<CaptureReport>,
+    /// The version of nats-server, if a log states it.
     pub(crate) server_version: Option<Box<str>>,
     /// The number of batches in each state.
     pub(crate) totals: BTreeMap<State, u64>,
@@ -61,7 +65,8 @@ pub struct Diagnosis {
     pub(crate) notes: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The overall result of a diagnosis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Verdict {
     /// Every batch committed, or was still making progress when the capture ended, and none lost a message. Every other
@@ -69,64 +74,99 @@ pub(crate) enum Verdict {
     Healthy,
     /// There is no finding, but no batch either, or one whose fate the capture does not show or that lost messages.
     Inconclusive,
+    /// There is at least one finding.
     Findings,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// One input file.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct CaptureReport {
+    /// Its name.
     pub(crate) file: String,
+    /// Its kind. Null if it is empty.
     pub(crate) format: Option<Format>,
+    /// The number of lines that were read.
     pub(crate) lines: u64,
 }
 
 /// One batch of a capture.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct BatchReport {
     #[serde(skip)]
     order: u64,
     /// `FILE:LINE` of its first frame.
     pub(crate) location: String,
+    /// The server's number for its connection.
     pub(crate) connection: Option<u64>,
+    /// How it stands at the end of the capture.
     pub(crate) state: State,
+    /// The cause of its finding, if it has one.
     pub(crate) cause: Option<&'static str>,
+    /// The client profiles that fit its frames.
     pub(crate) profiles: Vec<ProfileName>,
+    /// The requested flow.
     pub(crate) flow: u16,
+    /// The gap mode.
     pub(crate) gap: &'static str,
+    /// The client's limit of outstanding acks, if that is known.
     pub(crate) outstanding_acks: Option<u8>,
+    /// The most outstanding acks that the frames show.
     pub(crate) outstanding_acks_at_least: u64,
+    /// The client's ack timeout, if that is known.
     pub(crate) ack_timeout_ns: Option<u64>,
+    /// Whether that timeout was inferred from the capture.
     pub(crate) ack_timeout_inferred: bool,
+    /// Whether the capture has its first message.
     pub(crate) has_start: bool,
+    /// The time from its first frame to its last. Null without timestamps.
     pub(crate) duration_ns: Option<u64>,
+    /// The number of its messages in the capture.
     pub(crate) messages: u64,
+    /// Their size, if the capture shows it.
     pub(crate) bytes: Option<u64>,
+    /// The highest batch sequence that was sent.
     pub(crate) last_sequence: u64,
+    /// The highest batch sequence that was acknowledged.
     pub(crate) acknowledged: u64,
+    /// The changes of the flow that the server granted.
     pub(crate) granted_flow: Vec<FlowChange>,
+    /// The number of gap reports.
     pub(crate) gaps: u64,
+    /// The number of errors, by code.
     pub(crate) errors: BTreeMap<u16, u64>,
+    /// The number of pings.
     pub(crate) pings: u64,
+    /// How often it continued on another connection.
     pub(crate) reconnects: u64,
+    /// Its silences of a second or more.
     pub(crate) long_waits: Vec<LongWait>,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// A flow ack that granted another flow.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct FlowChange {
+    /// Its time since the first frame of the batch. Null without timestamps.
     at_ns: Option<u64>,
+    /// The batch sequence that it acknowledged.
     sequence: u64,
+    /// The new flow.
     pub(crate) flow: u16,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// A silence of a second or more.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct LongWait {
+    /// The batch sequence before it.
     pub(crate) after: u64,
+    /// Its length.
     pub(crate) waited_ns: u64,
+    /// `reconnect`, `election`, `next-ping`, `idle` or `backlog-or-idle`.
     pub(crate) cause: &'static str,
 }
 
 /// The batches that went wrong in one way.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Finding {
     /// What went wrong first, or `unknown` if the first explanation fits no better than the others.
@@ -143,12 +183,15 @@ pub struct Finding {
     pub file: Option<String>,
     /// A replay of `file` gave that cause and the same last frames.
     pub reproduced: bool,
+    /// What the capture shows of the first occurrence.
     pub(crate) evidence: String,
+    /// The number of batches that failed alike, or else of publishes or log lines.
     pub(crate) occurrences: u64,
     /// The locations of the first batches.
     pub(crate) batches: Vec<String>,
     /// The cause, its consequence, and then the other causes that fit.
     pub explanations: Vec<Explanation>,
+    /// The frames of the first batch.
     pub(crate) diagram: Diagram,
     /// The scenarios that might reproduce its first batch.
     #[serde(skip)]
@@ -164,16 +207,16 @@ pub struct Finding {
 }
 
 /// A line of a capture that supports a finding.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct Source {
-    /// `FILE:LINE`
+    /// Its place, as `FILE:LINE`.
     pub(crate) location: String,
     /// The fixed part of the server's words, unless the line only implies the cause.
     pub(crate) words: Option<&'static str>,
 }
 
 /// The part that an explanation plays in a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Role {
@@ -186,13 +229,14 @@ pub enum Role {
 }
 
 /// A cause that fits a finding.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Explanation {
     /// Its identifier.
     pub cause: &'static str,
     /// Its part in the finding.
     pub role: Role,
+    /// How well the capture supports it.
     pub(crate) confidence: Confidence,
     /// Its class.
     pub kind: Kind,
@@ -200,7 +244,9 @@ pub struct Explanation {
     pub meaning: &'static str,
     /// The clients that would fail like this.
     pub profiles: Vec<ProfileName>,
+    /// The documented bugs with this cause.
     pub(crate) known_bugs: Vec<KnownBug>,
+    /// What to change.
     pub(crate) workaround: Option<&'static str>,
     /// What it means for each kind of publisher, if the capture does not show that.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -210,7 +256,7 @@ pub struct Explanation {
 }
 
 /// A saved scenario whose replay has an explanation's cause, and the capture's last frames.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Reproduction {
     /// Its path.

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_report::text::count;
@@ -18,26 +19,31 @@ pub(super) const NO_TRACE: &str = "Without tracing, a log shows only what the se
      rejections, such as those of a full stream. To see them, start nats-server with -V, or set `trace: true` and reload it.";
 
 /// The repeats of one warning in one log.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct TimelineEvent {
     /// A cause, or `first-election`.
     pub(crate) event: &'static str,
+    /// Its part in what happened.
     pub(crate) role: EventRole,
     /// The cause that started its chain, if it is a consequence.
     follows: Option<&'static str>,
-    /// Names are private, so streams are numbered from 1.
+    /// The stream that it concerns. Names are private, so streams are numbered from 1.
     pub(crate) stream: Option<usize>,
+    /// The number of repeats.
     pub(crate) count: u64,
+    /// The log's timestamp of the first one.
     pub(crate) first_at: Option<String>,
+    /// The log's timestamp of the last one.
     pub(crate) last_at: Option<String>,
     /// `FILE:LINE` of its first line.
     pub(crate) location: String,
+    /// The fixed part of the server's words.
     words: Option<&'static str>,
     /// The release series that print those words.
     releases: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum EventRole {
     Cause,
@@ -45,21 +51,29 @@ pub(crate) enum EventRole {
     Routine,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// The warnings and errors that no rule matches.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct UnmatchedReport {
+    /// Their number.
     pub(crate) lines: u64,
-    /// Errors before warnings, and then the most frequent first.
+    /// Their kinds: errors before warnings, and then the most frequent first.
     pub(crate) kinds: Vec<UnmatchedLines>,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// Lines that differ only in names and numbers.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct UnmatchedLines {
+    /// Their log level.
     pub(crate) level: &'static str,
     /// The line without anything but the server's own words.
     pub(crate) outline: String,
+    /// Their number.
     pub(crate) count: u64,
+    /// The log's timestamp of the first one.
     first_at: Option<String>,
+    /// The log's timestamp of the last one.
     last_at: Option<String>,
+    /// The place of the first one, as `FILE:LINE`.
     pub(crate) location: String,
 }
 

@@ -7,6 +7,7 @@ mod ended;
 mod lead;
 mod unfinished;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_model::batch::fast::knobs::Knobs;
@@ -79,7 +80,7 @@ pub(crate) const ELECTION: Time = Time::from_secs(15);
 pub(crate) const PROGRESS: Time = Time::from_secs(1);
 
 /// The class of a cause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Kind {
@@ -129,8 +130,13 @@ pub(crate) fn meaning(cause: &str) -> &'static str {
         .unwrap_or_default()
 }
 
+/// The causes of batches that fail within the protocol, each with its meaning.
+pub fn batch_failures() -> impl Iterator<Item = (&'static str, &'static str)> {
+    FAILURES.into_iter()
+}
+
 /// How well a capture supports a cause.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Confidence {
@@ -156,11 +162,14 @@ impl Confidence {
 }
 
 /// How a batch stands at the end of the capture.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum State {
+    /// Its PubAck reports success.
     Committed,
+    /// The server ended or rejected it.
     Failed,
+    /// Its publisher waited for a reply that did not come.
     Stalled,
     /// The client left without a commit, and with no sign of a problem.
     Abandoned,

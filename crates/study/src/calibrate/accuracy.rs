@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_report::text::percent;
 
@@ -11,11 +12,15 @@ use super::measure::{Figures, Measurements, Metric, Observation, P50, P99, THROU
 pub(super) const DISTINCT: f64 = 1.2;
 
 /// The medians of one setting in both worlds.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Point {
+    /// The setting, in words.
     pub(super) setting: String,
+    /// Whether its publishers send as fast as acks allow.
     closed_loop: bool,
+    /// The figures on real servers.
     pub(super) live: Figures,
+    /// The figures in the simulator.
     pub(super) simulated: Figures,
 }
 
@@ -36,15 +41,19 @@ impl Point {
 }
 
 /// The relative errors of one metric over all settings.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Errors {
+    /// The median magnitude of the error.
     pub(super) median_error: f64,
+    /// The largest magnitude.
     pub(super) worst_error: f64,
     /// The median signed error.
     pub(super) bias: f64,
+    /// The typical error of one live run.
     pub(super) live_scatter: f64,
-    /// Pairs of settings with a clear live order, and how many of them the simulator orders alike.
+    /// The pairs of settings with a clear order on real servers.
     pub(super) distinct_pairs: usize,
+    /// How many of those the simulator orders alike.
     pub(super) pairs_in_order: usize,
 }
 
@@ -68,11 +77,14 @@ impl Errors {
     }
 }
 
-#[derive(Serialize)]
+/// The simulator's errors against the live runs.
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Accuracy {
-    /// Over closed-loop settings only, since an offered rate is no prediction.
+    /// The errors of the throughput, over closed loops only, since an offered rate is no prediction.
     pub(super) throughput: Errors,
+    /// The errors of the median latency.
     pub(super) p50: Errors,
+    /// The errors of the 99th percentile.
     pub(super) p99: Errors,
 }
 

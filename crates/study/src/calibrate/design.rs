@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
@@ -11,19 +12,22 @@ use self::Variant::{Async, Atomic, Memory, Plain, Poisson, Pooled, Streams};
 use crate::document::rate;
 
 /// How a case differs from closed-loop fast ingest into one file stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Variant {
+    /// It does not differ.
     Plain,
+    /// The stream is in memory.
     Memory,
+    /// There are this many streams.
     Streams(u32),
     /// The publishers share this many connections, which separates the cost of acks from that of sockets.
     Pooled(u32),
     /// Total messages per second. The tables give it in percent of the pilot's throughput.
     Poisson(u32),
-    /// `flow` is the batch size.
+    /// The batches are atomic, and `flow` is their size.
     Atomic,
-    /// `flow` is the number of messages in flight.
+    /// The publishers are async, and `flow` is the number of messages in flight.
     Async,
 }
 
@@ -134,13 +138,19 @@ pub(super) const UNSEEN: &[Row] = &[
 ];
 
 /// One setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(super) struct Case {
+    /// The stream's replicas.
     pub(super) replicas: u8,
+    /// The number of publishers.
     pub(super) publishers: u32,
+    /// The payload size.
     pub(super) payload: Bytes,
+    /// The requested flow.
     pub(super) flow: u16,
+    /// The outstanding acks.
     pub(super) outstanding_acks: u8,
+    /// What else is special about it.
     pub(super) variant: Variant,
     /// The cores that all processes share, if fewer than the host has.
     #[serde(default, skip_serializing_if = "Option::is_none")]

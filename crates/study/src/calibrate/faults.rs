@@ -1,5 +1,6 @@
 //! Compares loss and gaps under leader and follower faults.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_report::text::percent;
 use tidegate_scenario::{InputError, Spec};
@@ -42,9 +43,11 @@ const SETTINGS: [(&str, &str, &str); 5] = [
 ];
 
 /// What one run lost, or the mean of several.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct Damage {
+    /// Lost messages.
     pub(super) lost: f64,
+    /// Reported gaps.
     pub(super) gaps: f64,
 }
 
@@ -71,17 +74,22 @@ pub(super) const LOST: Count = |damage| damage.lost;
 pub(super) const GAPS: Count = |damage| damage.gaps;
 
 /// The live runs of one setting.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct FaultRuns {
+    /// The load and its fault.
     setting: String,
+    /// What each run lost.
     runs: Vec<Damage>,
 }
 
 /// The means of one setting in both worlds.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct FaultPoint {
+    /// The load and its fault.
     pub(super) setting: &'static str,
+    /// The mean on real servers.
     pub(super) live: Damage,
+    /// The mean in the simulator.
     pub(super) simulated: Damage,
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
@@ -35,16 +36,21 @@ const PROFILED_ROUNDS: [usize; 2] = [0, 2];
 const PRIMED_PAYLOAD: u64 = 4 << 10;
 
 /// The metrics that are compared.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub(super) struct Figures {
+    /// Acknowledged messages per second.
     pub(super) throughput_per_second: f64,
+    /// The median latency.
     pub(super) p50_ns: f64,
+    /// The 99th percentile of the latency.
     pub(super) p99_ns: f64,
-    /// CPU time per message of the publishers, the busiest server and the least busy one. Zero if unknown.
+    /// The publishers' CPU time per message. It is zero if unknown.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) generator_cpu_ns: f64,
+    /// The same for the busiest server.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) leader_cpu_ns: f64,
+    /// The same for the least busy server.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) follower_cpu_ns: f64,
     /// CPU time per message of the busiest ingest, Raft log and apply loop. Zero if unknown.
@@ -106,10 +112,11 @@ impl Figures {
 }
 
 /// The repeats of one case.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(super) struct Observation {
     #[serde(flatten)]
     pub(super) case: Case,
+    /// The figures of each repeat.
     pub(super) runs: Vec<Figures>,
     /// The `loop_ns` of further runs, from the servers' CPU profiles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -150,14 +157,20 @@ impl Observation {
 }
 
 /// Everything that was learned from the target.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Measurements {
+    /// The version of nats-server.
     pub(super) server_version: String,
+    /// The machines.
     pub(super) hosts: Hosts,
+    /// The fastest ack of a stream with one replica.
     pub(super) fastest_ack: Span,
+    /// The same with three replicas. Null on a single server.
     pub(super) fastest_replicated_ack: Option<Span>,
+    /// The part of each run that is not measured.
     pub(super) warm_up: Span,
+    /// The settings and their runs.
     pub(super) observations: Vec<Observation>,
     /// Settings with more and more streams. Only the contention between streams is fitted to them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -165,6 +178,7 @@ pub struct Measurements {
     /// The throughput of the control setting, in the order of its runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     control: Vec<f64>,
+    /// The runs with faults.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) faults: Vec<FaultRuns>,
 }

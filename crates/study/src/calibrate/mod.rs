@@ -9,6 +9,7 @@ mod parameters;
 mod report;
 mod scaling;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tidegate_report::text::percent;
 use tidegate_scenario::{Calibration, Spec};
@@ -35,10 +36,10 @@ const MAX_DRIFT: f64 = 0.4;
 const SIMULATED_REPEATS: usize = 3;
 
 /// What is known about the servers' hosts.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Hosts {
-    /// For people.
+    /// The hosts, in words.
     pub description: String,
     /// Whether the servers run on the load generator's host.
     pub shared: bool,
@@ -68,15 +69,18 @@ pub struct Options {
 }
 
 /// Simulated against measured figures, after a fit or a check.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Comparison {
     #[serde(flatten)]
     header: Header,
+    /// Whether an existing calibration was checked, rather than a new one fitted.
     is_check: bool,
-    /// Why the calibration is not to be used.
+    /// Why the calibration is not to be used. Null on success.
     problem: Option<String>,
+    /// The errors over all settings.
     accuracy: Accuracy,
+    /// Each setting.
     points: Vec<Point>,
     /// The settings with more and more streams, after a fit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -84,12 +88,13 @@ pub struct Comparison {
     /// Loss and gaps, if a check measured faults.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     faults: Vec<FaultPoint>,
-    /// The change in the control setting's throughput between the halves of the sitting.
+    /// The change in the control setting's throughput between the first and the second half of the runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     drift: Option<f64>,
     /// After rescaling, the target's speed relative to the calibration.
     #[serde(skip_serializing_if = "Option::is_none")]
     speed: Option<f64>,
+    /// The raw measurements.
     measurements: Measurements,
     /// The contents of the calibration file, if a fit succeeded.
     #[serde(skip)]

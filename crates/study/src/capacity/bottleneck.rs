@@ -1,5 +1,6 @@
 //! Finds the resource that limits throughput.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
@@ -17,15 +18,21 @@ const SATURATED: f64 = 0.9;
 /// A smaller gain from doubling a resource does not show that it is the limit.
 pub(super) const CLEAR_GAIN: f64 = 0.1;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// What can limit the throughput.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Resource {
+    /// The messages that publishers may have in flight.
     Window,
+    /// The servers' CPUs.
     Server,
+    /// The disks.
     Disk,
+    /// The bandwidth or the TCP window.
     Network,
+    /// The publishers' CPUs.
     Generator,
-    /// Real servers only.
+    /// The consumers. Only runs on real servers name them.
     Consumers,
 }
 
@@ -191,16 +198,18 @@ impl Resource {
     }
 }
 
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub(super) struct Bottleneck {
+    /// The resource that limits the throughput.
     pub(super) limited_by: Option<Resource>,
+    /// Why it is that one.
     pub(super) evidence: Option<String>,
-    /// Simulator only, largest gain first.
+    /// In the simulator, the gain from doubling each resource, largest first.
     pub(super) upgrades: Vec<Upgrade>,
-    /// With `[cluster]`: the node and resource behind `limited_by`.
+    /// With `[cluster]`, the node and resource behind `limited_by`. Absent if the latency of syncs is the limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) limit: Option<Limit>,
-    /// With `[cluster]`: the rate that the disks sustain.
+    /// With `[cluster]`, the rate that the disks sustain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) disk_rate_per_second: Option<f64>,
 }
@@ -224,9 +233,11 @@ impl Bottleneck {
 }
 
 /// The relative gain in closed-loop throughput from doubling one resource.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
 pub(super) struct Upgrade {
+    /// The doubled resource.
     pub(super) resource: Resource,
+    /// The gain, as a fraction.
     pub(super) gain: f64,
 }
 

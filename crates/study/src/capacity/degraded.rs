@@ -1,5 +1,6 @@
 //! The cluster with one server down.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::Spec;
@@ -14,7 +15,8 @@ const SUSPECTS: usize = 3;
 /// With more servers than this, the runs that rank them are shortened.
 const FULL_LENGTH_SERVERS: f64 = 8.0;
 
-#[derive(Serialize)]
+/// The range of rates with one server down.
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Degraded {
     /// The index of the server whose loss costs most. Null if it is the stream's follower.
     pub(super) server: Option<u8>,

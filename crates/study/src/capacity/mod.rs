@@ -11,6 +11,7 @@ mod usl;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tidegate_core::machine::Time;
@@ -37,13 +38,13 @@ const UTILISATIONS: [f64; 3] = [0.5, 0.7, 0.85];
 const MAX_CURVE_POINTS: usize = 32;
 
 /// The range of offered rates that meets an SLO, and what limits it.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Capacity {
     #[serde(flatten)]
     header: Header,
     #[serde(flatten)]
     findings: Findings,
-    /// The total rate that the scenario itself offers.
+    /// The total rate that the scenario itself offers. Null if it states none.
     need_per_second: Option<f64>,
     /// The number of runs in which the servers replied with each error code.
     server_errors: BTreeMap<u16, usize>,
@@ -63,34 +64,43 @@ pub struct Capacity {
     evidence_limit: f64,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, JsonSchema)]
 struct Findings {
     #[serde(flatten)]
     range: Range,
     /// The maximum rate with the slowest and the fastest costs that fit the calibration's measurements.
     #[serde(skip_serializing_if = "Option::is_none")]
     calibration_range_per_second: Option<[f64; 2]>,
+    /// Runs at shares of the maximum rate.
     headroom: Vec<Headroom>,
-    /// The length of each probe, and its warm-up.
+    /// The length of each probe.
     duration_ns: Option<u64>,
+    /// The part of that length that is not measured.
     warm_up_ns: Option<u64>,
-    /// With `[cluster]`: the load on each node at the maximum rate.
+    /// With `[cluster]`, the load on each node at the maximum rate.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     nodes: Vec<NodeUsage>,
+    /// The same search with one server down. Null if that was not measured.
     one_server_down: Option<Degraded>,
+    /// With `--vary`, the same search for each value.
     points: Vec<Point>,
+    /// The scalability model, if the number of publishers was varied.
     usl: Option<Usl>,
 }
 
-#[derive(Serialize)]
+/// A run at a share of the maximum rate.
+#[derive(Serialize, JsonSchema)]
 struct Headroom {
+    /// That share.
     utilisation: f64,
     #[serde(flatten)]
     probe: Probe,
 }
 
-#[derive(Serialize)]
+/// The range of rates for one value of a varied key.
+#[derive(Serialize, JsonSchema)]
 struct Point {
+    /// The key and its value.
     values: Value,
     #[serde(flatten)]
     range: Range,

@@ -1,5 +1,6 @@
 //! The resource of a simulated cluster that is closest to its limit.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_observe::measure::NodeUsage;
 
@@ -7,7 +8,7 @@ use super::bottleneck::Resource;
 use crate::Sample;
 
 /// A resource of one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Part {
     Cpu,
@@ -63,12 +64,16 @@ impl Part {
 }
 
 /// How busy one resource of one node is.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(crate) struct Limit {
+    /// The resource.
     pub(crate) resource: Part,
+    /// The node's name.
     pub(crate) node: String,
+    /// The name of the loop, if the resource is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) serial_loop: Option<String>,
+    /// The share of the resource that is used at the maximum rate.
     pub(crate) utilisation: f64,
 }
 

@@ -1,5 +1,6 @@
 //! Finds the range of rates that holds for one scenario: saturation, the searches, and then the checks of both ends.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::{Arrival, Spec};
@@ -51,28 +52,36 @@ pub(super) const EXPECTED_CHECKS: usize = 16;
 const LONG_LIVE_RUN: Time = Time::from_secs(30);
 
 /// The result of the searches on one scenario.
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, JsonSchema)]
 pub(super) struct Range {
+    /// The highest total rate that holds. Null if no rate was confirmed.
     pub(super) max_rate_per_second: Option<f64>,
-    /// Null if no rate was too high.
+    /// The uncertainty of that rate. The lower end allows for the disagreement between seeds, and the upper end is the
+    /// first rate that failed or the saturation throughput. Null if no rate was too high.
     pub(super) max_rate_interval: Option<[f64; 2]>,
+    /// The lowest total rate that holds. Null if no rate was confirmed.
     pub(super) min_rate_per_second: Option<f64>,
-    /// Null if no probed rate was too low.
+    /// A rate that is too low, and the minimum. Null if no rate was too low, so that the range may reach further.
     pub(super) min_rate_interval: Option<[f64; 2]>,
+    /// Payload bytes per second at the maximum rate.
     pub(super) max_bytes_per_second: Option<f64>,
-    /// Closed-loop throughput, if it bounds this load.
+    /// The closed-loop throughput, if it bounds this load.
     pub(super) saturation_per_second: Option<f64>,
-    /// Null if the scenario states no rate.
+    /// Whether the scenario's own rate is within the range. Null if it states none.
     pub(super) need_met: Option<bool>,
     #[serde(flatten)]
     pub(super) bottleneck: Bottleneck,
-    /// Set if no rate meets the SLO.
+    /// If no rate was confirmed, the nearest probe or the last check that failed.
     pub(super) closest: Option<Probe>,
+    /// The number of searches.
     pub(super) searches: usize,
+    /// The number of searches that found no rate.
     pub(super) searches_without_result: usize,
+    /// The codes of the warnings at the maximum rate.
     pub(super) warnings: Vec<String>,
+    /// The runs of the searches, in order.
     pub(super) probes: Vec<Probe>,
-    /// The runs with other seeds or a greater length.
+    /// The runs with other seeds or a greater length, in order.
     pub(super) checks: Vec<Probe>,
     /// One of the runs at the maximum rate.
     #[serde(skip)]

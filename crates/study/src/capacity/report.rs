@@ -12,15 +12,14 @@ use super::nodes;
 use super::range::Range;
 use super::search::{Probe, by_rate};
 use crate::document::{Table, change, nanoseconds, or_dash, rate};
-use crate::sample::{self, Sample, Status, Summary, UNSTABLE};
+use crate::sample::{self, Sample, Status, Summary};
+use crate::warning::{NEED_NOT_MET, SERVER_ERROR, UNSTABLE};
 use crate::{Document, Study};
 
 /// Goodput under overload has collapsed if it is below this share of the capacity.
 const COLLAPSE: f64 = 0.95;
 /// A narrower calibration range is within the scatter of one simulation.
 const DISTINCT_RANGE: f64 = 1.04;
-const NEED_NOT_MET: &str = "need-not-met";
-const SERVER_ERROR: &str = "server-error";
 
 impl Study for Capacity {
     fn document(&self) -> Document {

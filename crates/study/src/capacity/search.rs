@@ -3,19 +3,21 @@
 //! Latency is U-shaped in the rate: at low rates a message waits for the next flow ack, and at high rates it
 //! queues. The search first descends that curve until a rate meets the SLO, then brackets each end.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::sample::Status;
 use crate::{Sample, bisect};
 
 /// One run at a total offered rate.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(super) struct Probe {
+    /// The offered rate.
     pub(super) rate_per_second: f64,
     /// Whether it ran longer than the others.
     #[serde(rename = "long", skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_long: bool,
-    /// Set for the runs that confirm a rate.
+    /// The seed of a run that checks a rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) seed: Option<u64>,
     #[serde(flatten)]

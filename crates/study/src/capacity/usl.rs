@@ -1,19 +1,21 @@
 //! Gunther's Universal Scalability Law: X(N) = λN / (1 + α(N - 1) + βN(N - 1)).
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// Three parameters need at least one more point for the error to mean anything.
 const MIN_POINTS: usize = 4;
 
-#[derive(Clone, Copy, Debug, Serialize)]
+/// The Universal Scalability Law, fitted to the capacity by number of publishers.
+#[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
 pub(super) struct Usl {
-    /// Capacity with one publisher.
+    /// The capacity with one publisher.
     pub(super) lambda: f64,
-    /// Contention.
+    /// The contention coefficient.
     pub(super) alpha: f64,
-    /// Coherency.
+    /// The coherency coefficient.
     pub(super) beta: f64,
-    /// Where capacity peaks, if that is within the measured range.
+    /// The number of publishers at which the capacity peaks, if that is within the measured range.
     pub(super) peak_publishers: Option<f64>,
     /// The largest relative error at a measured point.
     pub(super) max_error: f64,

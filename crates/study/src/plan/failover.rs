@@ -3,6 +3,7 @@
 //! Two kinds of run answer that. What is lost depends on the full load, but only in the moments around the kill. The
 //! pause and the recovery take most of a minute, but do not depend on the rate, so a miniature of the load shows them.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::{Publishers, Slo, Spec, Warning};
@@ -11,9 +12,6 @@ use super::projections::extent;
 use crate::outage::Outage;
 use crate::sample::Status;
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
-
-/// The warning that publishers resume, but not without a violation.
-pub(super) const FINDING: &str = "failover-finding";
 
 /// Election timeouts are random, so the pause is reported as the range of this many runs.
 const RUNS: usize = 4;
@@ -33,16 +31,17 @@ const RESUMED_SHARE: f64 = 0.4;
 const NO_RESPONDERS: u16 = 503;
 
 /// The lowest and the highest figures of several runs in which a leader's node is killed.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Failover {
+    /// The number of runs.
     pub(super) runs: usize,
-    /// From the kill until the stream has a leader and its publishers have noticed.
+    /// The time from the kill until the stream has a leader and its publishers have noticed.
     pub(super) pause_ns: [f64; 2],
-    /// Published but not stored, and so to be published again.
+    /// The messages that were published but not stored, and so have to be published again.
     pub(super) lost_messages: [f64; 2],
     /// Whether a publisher quits, or never catches up with its load. The plan then fails.
     pub(super) gives_up: bool,
-    /// Why it does.
+    /// Why a publisher gives up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) problem: Option<String>,
     /// Whether a publisher reaches its ack timeout before it carries on.

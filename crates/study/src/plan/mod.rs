@@ -35,6 +35,7 @@ mod window;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_scenario::Slo;
 
@@ -58,7 +59,7 @@ const FURTHER_RUNS: usize = 120;
 const ALTERNATIVES: usize = 2;
 
 /// The failure that a plan must survive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Survive {
@@ -102,27 +103,37 @@ pub struct Request {
 }
 
 /// The cheapest cluster for a load, the next-best ones, and why cheaper ones fail.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Plan {
     #[serde(flatten)]
     header: Header,
+    /// The assumed peak rate.
     rate_per_second: f64,
+    /// The assumed average rate.
     average_rate_per_second: f64,
+    /// The failure that the plan must survive.
     survive: Survive,
+    /// The share of its capacity that the plan may use at the peak.
     target_utilisation: f64,
-    /// Null for the built-in node types, whose costs are relative.
+    /// The catalogue of node types. Null for the built-in ones, whose costs are relative.
     catalog: Option<String>,
+    /// The time that a cost pays for. Null if the catalogue does not say.
     cost_period: Option<Period>,
+    /// The cheapest plan that holds. Null if there is none.
     recommended: Option<Design>,
+    /// Up to two next-best plans, with other node types.
     alternatives: Vec<Design>,
+    /// The candidates that fail.
     rejected: Vec<Rejection>,
-    /// Set if no plan holds.
+    /// The candidate that comes nearest, if no plan holds.
     closest: Option<Rejection>,
     #[serde(flatten)]
     projections: Projections,
     /// The command that confirms the plan on real servers.
     confirm: Option<String>,
+    /// The paths of the streams' configurations.
     stream_configs: Vec<String>,
+    /// The paths of the servers' configurations.
     server_configs: Vec<String>,
     /// What the operator has to do, in order.
     steps: Vec<Step>,

@@ -1,5 +1,6 @@
 //! What else to expect of the chosen plan: its minimum rate, a failover, the calibration's uncertainty, other rates, and growth.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::checks::{self, Check, Kind};
@@ -25,43 +26,58 @@ const BACK_OFF: f64 = 1.25;
 const LOAD_FACTORS: [f64; 7] = [0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0];
 const GROWTH: [f64; 2] = [1.5, 2.0];
 
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, JsonSchema)]
 pub(super) struct Projections {
     /// The lowest rate at which the plan holds. It is 0 if no message waits for another.
     pub(super) min_rate_per_second: Option<f64>,
-    /// Null without a quorum to fail over to.
+    /// What the loss of a leader costs. Null without a quorum to fail over to.
     pub(super) failover: Option<Failover>,
-    /// Null if the calibration states no uncertainty.
+    /// The effect of the calibration's uncertainty. Null if it states none.
     pub(super) calibration_range: Option<CalibrationRange>,
+    /// The plan's latency at other rates.
     pub(super) latency: Vec<LatencyPoint>,
     /// The highest tried rate that holds, on the hardest placements and on fresh ones.
     pub(super) headroom_rate_per_second: Option<f64>,
+    /// The plans for higher rates.
     pub(super) growth: Vec<GrowthPoint>,
 }
 
 /// The hardest check, with each set of costs that fits the calibration's measurements.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct CalibrationRange {
-    /// Of the busiest resource.
+    /// The lowest and highest utilisation of the busiest resource.
     pub(super) utilisation: [f64; 2],
+    /// The lowest and highest p99.
     pub(super) p99_ns: [f64; 2],
+    /// Whether the check passes with all of those costs.
     pub(super) meets_slo: bool,
 }
 
-#[derive(Serialize)]
+/// One run of the plan at another rate.
+#[derive(Serialize, JsonSchema)]
 pub(super) struct LatencyPoint {
+    /// The offered rate.
     pub(super) rate_per_second: f64,
+    /// Whether a node or a zone was down.
     pub(super) degraded: bool,
+    /// How the run went.
     pub(super) status: Status,
+    /// The 99th percentile of the response time.
     pub(super) p99_ns: Option<f64>,
 }
 
-#[derive(Serialize)]
+/// The estimated plan for a higher rate.
+#[derive(Serialize, JsonSchema)]
 pub(super) struct GrowthPoint {
+    /// The peak rate.
     pub(super) rate_per_second: f64,
+    /// The name of the node type.
     pub(super) node_type: String,
+    /// The number of nodes.
     pub(super) nodes: u8,
+    /// The number of streams.
     pub(super) streams: u32,
+    /// The total cost.
     pub(super) cost: f64,
 }
 

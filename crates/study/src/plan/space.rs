@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use schemars::JsonSchema;
 use serde_json::Value;
 use tidegate_scenario::{Spec, Storage};
 
@@ -37,11 +38,14 @@ pub(super) struct Candidate {
     pub(super) cost: Cost,
 }
 
-/// The parts of a cost. Those without a price are `None`.
-#[derive(Clone, Copy, serde::Serialize)]
+/// The parts of a cost.
+#[derive(Clone, Copy, serde::Serialize, JsonSchema)]
 pub(super) struct Cost {
+    /// The cost of the nodes.
     pub(super) nodes: f64,
+    /// The cost of their disks. Null without a price.
     pub(super) storage: Option<f64>,
+    /// The cost of the traffic between zones. Null without a price.
     pub(super) traffic: Option<f64>,
 }
 

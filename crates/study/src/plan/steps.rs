@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_report::shell_word;
@@ -15,8 +16,9 @@ use super::verify::Passed;
 use super::{consumers, counted, files, limits, placement};
 
 /// One thing that the plan relies on.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Step {
+    /// Its subject.
     pub(super) step: &'static str,
     /// An instruction, or a command.
     pub(super) action: String,

@@ -1,5 +1,6 @@
 //! Plans and rejections as results state them.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_scenario::{Discard, Storage};
 
@@ -16,7 +17,7 @@ use crate::capacity::nodes::{Limit, Part};
 use crate::sample::distinct;
 
 /// A cluster and the publisher settings for it.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Design {
     /// The name of the node type.
@@ -27,34 +28,42 @@ pub struct Design {
     pub cores: u16,
     /// The number of streams.
     pub streams: u32,
-    /// The disk that keeps the fullest node at the target utilisation. `None` if nothing limits the streams.
+    /// The disk that keeps the fullest node at the target utilisation. Unknown if nothing limits the streams.
     pub disk_bytes_per_node: Option<u64>,
     /// The flow of the first fast-ingest group, if there is one.
     pub flow: Option<u16>,
-    /// Its outstanding acks.
+    /// The outstanding acks of that group.
     pub outstanding_acks: Option<u8>,
-    /// In the unit of the catalogue's prices or, for the built-in node types, in cores.
+    /// The total cost, in the unit of the catalogue's prices or, for the built-in node types, in cores.
     pub cost: f64,
     /// The scenario file. Only the recommended plan has one.
     pub file: Option<String>,
     /// False if the search was interrupted before this plan had passed every check, or if its publishers do not resume
     /// after a leader loss.
     pub confirmed: bool,
+    /// The memory of each node.
     pub(super) memory_bytes: u64,
+    /// The bandwidth of each node's interface.
     pub(super) nic_bits_per_second: u64,
+    /// The disk of each node, as a scenario names it.
     pub(super) disk: String,
+    /// The parts of the cost.
     pub(super) costs: Cost,
+    /// The predicted storage, memory and traffic.
     pub(super) data: Data,
-    /// The highest of each resource, over all nodes and runs.
+    /// The highest use of each resource, over all nodes and runs.
     pub(super) utilisation: Vec<Utilisation>,
+    /// The highest p99 at the peak, with all nodes up.
     pub(super) p99_ns: Option<f64>,
+    /// The same with the failure that the plan survives.
     pub(super) degraded_p99_ns: Option<f64>,
-    /// At the average rate or the lowest of a schedule, if that is below the peak.
+    /// The highest p99 at the average rate or the lowest of a schedule, if that is below the peak.
     pub(super) average_rate_p99_ns: Option<f64>,
     /// The nodes of each stream.
     pub(super) placement: Vec<Vec<u8>>,
-    /// With all nodes up, like `p99_ns`.
+    /// The highest p99 of the time until a message is stored, with all nodes up.
     pub(super) stored_p99_ns: Option<f64>,
+    /// The highest p99 of the consumers' end-to-end latency.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) end_to_end_p99_ns: Option<f64>,
     /// The rate of `average_rate_p99_ns`, in words.
@@ -68,16 +77,18 @@ pub struct Design {
     /// Whether the price of a node includes a disk of a known size.
     #[serde(skip)]
     pub(super) has_own_disk: bool,
+    /// The codes of the warnings.
     pub(super) warnings: Vec<String>,
 }
 
 /// The predicted bytes.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, JsonSchema)]
 pub(super) struct Data {
+    /// Where the streams keep their messages.
     pub(super) storage: Storage,
     /// The mean size of a stored message.
     pub(super) record_bytes: f64,
-    /// One replica of all streams. Null if nothing limits them.
+    /// The size of one replica of all streams. Null if nothing limits them.
     pub(super) retained_bytes: Option<u64>,
     /// `max_file_store` or `max_memory_store`. Null if neither the streams nor the disk have a known size.
     pub(super) max_store_bytes: Option<u64>,
@@ -93,20 +104,24 @@ pub(super) struct Data {
     pub(super) replaces_messages: bool,
     /// How long a peak may last before messages are discarded ahead of `max_age`. Null if it may last forever.
     pub(super) longest_peak_seconds: Option<f64>,
-    /// On the fullest node, at the average rate and until a limit is reached.
+    /// How fast the fullest node fills at the average rate, until a limit is reached.
     pub(super) growth_bytes_per_second: f64,
-    /// On the fullest node.
+    /// The server's memory on the fullest node.
     pub(super) server_memory_bytes: u64,
     /// The value for `GOMEMLIMIT` on each node.
     pub(super) go_memory_limit_bytes: u64,
+    /// The traffic between zones.
     pub(super) zone_bytes_per_second: f64,
 }
 
-#[derive(Clone, Serialize)]
+/// The highest use of one resource, as a share of its limit.
+#[derive(Clone, Serialize, JsonSchema)]
 pub(super) struct Utilisation {
+    /// The resource.
     pub(super) resource: &'static str,
+    /// Its use with all nodes up.
     pub(super) healthy: f64,
-    /// Null if the plan survives no failure.
+    /// Its use with the failure. Null if the plan survives none.
     pub(super) degraded: Option<f64>,
 }
 
@@ -117,13 +132,19 @@ impl Utilisation {
 }
 
 /// A node type and count that fails, with the stream count that came closest.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, JsonSchema)]
 pub(super) struct Rejection {
+    /// The name of the node type.
     pub(super) node_type: String,
+    /// The number of nodes.
     pub(super) nodes: u8,
+    /// The physical cores of each node.
     pub(super) cores: u16,
+    /// The number of streams.
     pub(super) streams: u32,
+    /// The total cost.
     pub(super) cost: f64,
+    /// Why it fails.
     pub(super) reason: String,
     /// False if arithmetic or another plan's failure ruled it out.
     pub(super) simulated: bool,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_observe::measure::rounded;
@@ -15,19 +16,23 @@ use crate::header::Header;
 use crate::workload::has_disruptions;
 
 /// The regret of client settings or server policies over many workloads, and the best of them.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Regrets {
     #[serde(flatten)]
     pub(super) header: Header,
+    /// The statistic that ranks the candidates.
     pub(super) ranked_by: Rank,
+    /// Whether the candidates are server policies, rather than client settings.
     pub(super) compares_policies: bool,
+    /// The best candidate. Null if there is none.
     pub(super) recommended: Option<Choice>,
-    /// That of the recommendation.
+    /// The regret of the recommendation.
     pub(super) regret: Option<Regret>,
     /// The clients' defaults and the workloads' own setting, or nats-server's policy.
     pub(super) baselines: Vec<Choice>,
-    /// Best first.
+    /// All candidates, best first.
     pub(super) candidates: Vec<Choice>,
+    /// The result for each workload.
     pub(super) workloads: Vec<Outcome>,
     /// The flows of the first pass.
     #[serde(skip)]
@@ -35,7 +40,7 @@ pub struct Regrets {
 }
 
 /// How many times worse than each workload's best client setting. The statistics cover the workloads that are carried.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Regret {
     /// The workloads that it does not carry, although another setting does.
@@ -53,10 +58,10 @@ pub struct Regret {
 }
 
 /// A client setting or a server policy, and how it did.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Choice {
-    /// Such as `100/2`, or the name of a policy.
+    /// A setting such as `100/2`, or the name of a policy.
     pub name: String,
     /// The requested flow of a client setting.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,65 +72,77 @@ pub struct Choice {
     /// The values for `--set` that select a policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overrides: Option<Vec<String>>,
-    /// Over all workloads.
+    /// Its regret over all workloads.
     pub regret: Regret,
     /// Who has this setting today.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) role: Option<&'static str>,
     /// The fewest seeds on a workload that it carries.
     pub(super) seeds: usize,
-    /// By load shape, in a suite.
+    /// In a suite, its regret by the shape of the load.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) groups: BTreeMap<String, Regret>,
+    /// For a policy, how it compares with nats-server's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) effects: Option<Effects>,
 }
 
 /// A policy beside nats-server's. Ratios are its figure over nats-server's, on the workloads that both carry.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(super) struct Effects {
     /// The workloads that it makes more than 10 % worse, or no longer carries.
     pub(super) worse: Vec<String>,
     /// The highest ratio of regrets.
     pub(super) worst_ratio: Option<f64>,
-    /// The median ratio of closed loops.
+    /// The median ratio of the closed loops' throughput.
     pub(super) throughput_ratio: Option<f64>,
-    /// The median ratio of open loops.
+    /// The median ratio of the open loops' p99.
     pub(super) p99_ratio: Option<f64>,
-    /// Per message, at the median.
+    /// The median ratio of the servers' CPU time per message.
     pub(super) server_cpu_ratio: Option<f64>,
+    /// The highest such ratio.
     pub(super) worst_server_cpu_ratio: Option<f64>,
-    /// Jain's index over the publishers of closed loops.
+    /// The lowest Jain's index over the publishers of a closed loop.
     pub(super) lowest_fairness: Option<f64>,
-    /// The mean over the workloads that have a leader change.
+    /// The mean number of lost messages, over the workloads that have a leader change.
     pub(super) lost_per_leader_change: Option<f64>,
-    /// The highest of the workloads without faults.
+    /// The highest p99 of API requests, over the workloads without faults.
     pub(super) api_p99_ns: Option<f64>,
 }
 
 /// One workload.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Outcome {
+    /// Its name.
     pub(super) name: String,
+    /// Its weight in the mean.
     pub(super) weight: f64,
     /// What `value` is.
     pub(super) metric: &'static str,
+    /// Its own best client setting. Null if none carries it.
     pub(super) best: Option<Optimum>,
-    /// This field and the next two are those of the recommendation.
+    /// The metric with the recommendation.
     pub(super) value: Option<f64>,
+    /// How many times worse that is than the best.
     pub(super) regret: Option<f64>,
+    /// Why the recommendation does not carry it.
     pub(super) problem: Option<String>,
-    /// By candidate; null if it does not carry the load.
+    /// The regret of each candidate. It is null for one that does not carry the load.
     pub(super) regrets: BTreeMap<String, Option<f64>>,
+    /// The `sim` command of this workload, to which to add a setting.
     pub(super) replay: String,
     #[serde(skip)]
     pub(super) is_open_loop: bool,
 }
 
-#[derive(Clone, Copy, Serialize)]
+/// The best client setting for one workload.
+#[derive(Clone, Copy, Serialize, JsonSchema)]
 pub(super) struct Optimum {
+    /// The requested flow.
     pub(super) flow: u16,
+    /// The outstanding acks.
     pub(super) outstanding_acks: u8,
+    /// The workload's metric with this setting.
     pub(super) value: f64,
 }
 

@@ -8,12 +8,12 @@ use tidegate_report::{Column, shell_word};
 use super::findings::{Choice, Effects, Outcome, Regret, Regrets};
 use super::matrix::TOLERANCE;
 use crate::document::{Table, change, nanoseconds, or_dash, rate};
+use crate::warning::REGRESSION;
 use crate::{Document, Study};
 
 /// Longer lists are abridged; the page and the JSON have them in full.
 const MAX_LISTED: usize = 6;
 const NOT_CARRIED: &str = "load-not-carried";
-const REGRESSION: &str = "regression";
 /// ADR-50 expects API replies within this time.
 const API_DEADLINE_NS: f64 = 2e9;
 

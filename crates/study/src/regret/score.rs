@@ -1,5 +1,6 @@
 //! The regret of candidates over all workloads, and their order.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_observe::measure::rounded;
 
@@ -11,10 +12,12 @@ use crate::tune::setting::MAX_OUTSTANDING_ACKS;
 const NEGLIGIBLE: f64 = 0.01;
 
 /// The statistic that ranks the candidates that carry equally many workloads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Rank {
+    /// The 95th percentile of the regret.
     P95,
+    /// The weighted mean of the regret.
     Mean,
 }
 

@@ -5,6 +5,7 @@ mod report;
 
 use std::path::Path;
 
+use schemars::JsonSchema;
 use serde::ser::SerializeSeq as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -21,13 +22,18 @@ const DEFAULT_REPEATS: usize = 3;
 const MAX_RUNS: usize = MAX_VALUES;
 
 /// The measurements at every combination of values.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Sweep {
     #[serde(flatten)]
     header: Header,
+    /// The varied keys.
     keys: Vec<String>,
+    /// The runs per point.
     repeats: usize,
+    /// Which latency `p50_ns`, `p99_ns` and `p999_ns` hold.
     latency: &'static str,
+    /// One point per combination of values. The last key varies fastest.
+    #[schemars(with = "Vec<Point<'static>>")]
     points: Grid,
 }
 
@@ -242,15 +248,18 @@ fn count_points(dimensions: &[Vary], repeats: usize) -> Result<usize, StudyError
     Ok(points)
 }
 
+/// One combination of values, and its measurements.
+#[derive(Serialize, JsonSchema)]
+struct Point<'a> {
+    /// The value of each varied key.
+    values: Map<String, Value>,
+    #[serde(flatten)]
+    summary: &'a Summary,
+}
+
 /// Point by point, so that the keys and values of a large grid are never all in memory.
 impl Serialize for Grid {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct Point<'a> {
-            values: Map<String, Value>,
-            #[serde(flatten)]
-            summary: &'a Summary,
-        }
         let mut points = serializer.serialize_seq(Some(self.summaries.len()))?;
         for (point, summary) in self.summaries.iter().enumerate() {
             let chosen = self.dimensions.iter().zip(indices(&self.dimensions, point));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::LiveServers;
@@ -16,10 +17,13 @@ use crate::sample::Status;
 use crate::{Evaluator, Forecast, StudyError};
 
 /// What the simulator predicted for the settings that were then measured.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct Prediction {
+    /// The setting that the simulator chose.
     recommended: Option<Setting>,
+    /// The number of settings that were simulated.
     searched: usize,
+    /// The simulated figures of the finalists.
     candidates: Vec<Candidate>,
 }
 

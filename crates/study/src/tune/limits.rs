@@ -1,5 +1,6 @@
 //! The highest load and the longest round trip up to which a setting holds.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_scenario::Spec;
 
@@ -36,13 +37,13 @@ const WIDEST: usize = 2;
 const SCREENING_SEEDS: usize = 2;
 
 /// Up to where the load is carried and the SLO is met. Each limit applies with the other quantity as stated.
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, Serialize, JsonSchema)]
 pub(super) struct Limits {
-    /// As a multiple of the stated load.
+    /// The highest load, as a multiple of the stated one.
     pub(super) load_factor: f64,
-    /// Null for a replay.
+    /// The highest total rate. Null for a replay.
     pub(super) rate_per_second: Option<f64>,
-    /// Null on existing servers.
+    /// The longest round trip. Null on existing servers.
     pub(super) round_trip_ns: Option<f64>,
     /// Whether the SLO, rather than overload, sets a limit within the margin.
     pub(super) bound_by_slo: bool,

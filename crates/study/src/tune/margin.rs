@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::Spec;
@@ -15,9 +16,11 @@ const MAX_MARGIN: f64 = 10.0;
 ///
 /// The default is 50 % more load and twice the round trip. It parses from `50%,100%`, or from the first value
 /// alone, and the second is then twice as large.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct Margin {
+    /// The additional load, as a fraction.
     load: f64,
+    /// The additional round trip, as a fraction.
     round_trip: f64,
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod setting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::units::Span;
 use tidegate_scenario::{LiveServers, Slo, Spec};
@@ -44,29 +45,43 @@ const PEAK_WINDOWS: f64 = 6.0;
 const CLIENT_DEFAULT: (u16, u8) = (100, 2);
 
 /// The measured publisher settings, and the best of them.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct Tuning {
     #[serde(flatten)]
     header: Header,
+    /// What the recommendation optimises, in words.
     objective: String,
+    /// Which latency `p50_ns`, `p99_ns` and `p999_ns` hold.
     latency: &'static str,
+    /// The best setting that holds on fresh seeds. Null if there is none.
     recommended: Option<Candidate>,
+    /// Why its neighbours are worse.
     reason: Option<String>,
-    /// Null for a closed loop, as are the next two fields.
+    /// What the recommendation should carry beyond the stated load. Null for a closed loop.
     margin: Option<Margin>,
+    /// Whether it does. Null for a closed loop.
     margin_met: Option<bool>,
+    /// Up to where the recommendation holds. Null for a closed loop.
     limits: Option<Limits>,
-    /// Set if the recommendation has one outstanding ack.
+    /// The best setting with two outstanding acks, if the recommendation has one.
     with_two_acks: Option<Candidate>,
+    /// The bugs of the scenario's client that rule settings out.
     client_bugs: Vec<ClientBug>,
+    /// Whether the settings are ranked by `p99_without_faults_ns`.
     outage_sets_p99: bool,
-    /// Set if no setting meets the objective.
+    /// The setting that comes nearest, if none is recommended.
     closest: Option<Candidate>,
+    /// The scenario's own setting.
     current: Option<Baseline>,
+    /// The default of most clients: a flow of 100 with two outstanding acks.
     default: Option<Baseline>,
+    /// The settings that the measurements cannot tell from the recommendation.
     tied: Vec<Setting>,
+    /// The settings that no other beats in both p99 and peak throughput, by p99.
     pareto_front: Vec<Setting>,
+    /// Every setting that was measured.
     candidates: Vec<Candidate>,
+    /// With `--confirm`, what the simulator predicted.
     #[serde(skip_serializing_if = "Option::is_none")]
     simulated: Option<confirm::Prediction>,
     /// Whether `closest` passed its repeats, and failed only on a fresh seed.
@@ -99,12 +114,15 @@ pub struct Recommendation {
 }
 
 /// A setting to compare with, and the relative change from it to the recommendation.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Baseline {
     #[serde(flatten)]
     candidate: Candidate,
+    /// The change in throughput, as a fraction. Null without a recommendation, or if this setting fails.
     throughput_change: Option<f64>,
+    /// The same for the peak throughput.
     peak_change: Option<f64>,
+    /// The same for the p99.
     p99_change: Option<f64>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::{ClientKind, Gate, ProfileName, Spec};
@@ -21,9 +22,11 @@ const ELECTION: Time = Time::from_secs(10);
 const LOSS_REPEATS: usize = 3;
 
 /// A bug of the scenario's client: the settings with this cause work with the client that ADR-50 describes.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, JsonSchema)]
 pub(super) struct ClientBug {
+    /// The cause of its stall or violation.
     pub(super) cause: String,
+    /// What happened in one such run.
     pub(super) problem: String,
     /// How many of the measured settings it rules out.
     pub(super) settings: usize,

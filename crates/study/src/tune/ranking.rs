@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::margin::Stress;
@@ -26,22 +27,23 @@ const TIMEOUT_MARGIN: f64 = 3.0;
 const OUTAGE_NS: f64 = 1e9;
 
 /// A setting and its measurements.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub(super) struct Candidate {
     #[serde(flatten)]
     pub(super) setting: Setting,
     #[serde(flatten)]
     pub(super) summary: Summary,
-    /// Open loop: whether the load plus the headroom is carried; null if not tested.
+    /// For an open loop, whether 20 % more load is carried. Null if that was not tested.
     pub(super) has_headroom: Option<bool>,
-    /// Open loop: the highest throughput seen under a heavier load.
+    /// For an open loop, the throughput when the publishers send as fast as acks allow.
     pub(super) peak_per_second: Option<f64>,
-    /// Open loop: whether the margin is carried, or else the widest that any setting has; null if not tested.
+    /// For an open loop, whether the margin is carried, or else the widest that any setting has. Null if that was not
+    /// tested.
     pub(super) has_margin: Option<bool>,
-    /// Set if an outage decides the p99 of the scenario as written.
+    /// The p99 of the same load without its faults, if an outage decides the p99 with them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) p99_without_faults_ns: Option<f64>,
-    /// Measured only for the recommendation and the current setting.
+    /// The messages lost when the leader is killed. It is measured only for the recommendation and the current setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost_per_leader_change: Option<f64>,
     /// The part of the margin that is not carried.

@@ -12,7 +12,8 @@ use super::ranking::{Candidate, HEADROOM};
 use super::setting::{OUTSTANDING_ACKS, Setting};
 use crate::document::{Table, nanoseconds, or_dash, rate, spaced};
 use crate::estimate::show;
-use crate::sample::{self, Metric, Status, UNSTABLE};
+use crate::sample::{self, Metric, Status};
+use crate::warning::{NARROW_MARGIN, UNSTABLE};
 use crate::{Document, Study};
 
 /// Longer lists of settings are abridged; the JSON has them in full.
@@ -20,7 +21,6 @@ const MAX_LISTED: usize = 8;
 /// A wider relative confidence interval of the recommended p99 is a warning.
 const MAX_SCATTER: f64 = 0.5;
 const MAX_COLUMNS: usize = 10;
-const NARROW_MARGIN: &str = "narrow-margin";
 
 impl Study for Tuning {
     fn document(&self) -> Document {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
@@ -26,14 +27,18 @@ pub(crate) const ACK_TIMEOUTS: [Time; 3] = [
 ];
 pub(crate) const PING_INTERVALS: [Time; 2] = [Time::from_millis(250), Time::from_secs(1)];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// The settings of a fast-ingest publisher.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub(crate) struct Setting {
+    /// The requested messages per flow ack.
     pub(crate) flow: u16,
+    /// The outstanding flow acks at which the publisher waits.
     pub(crate) outstanding_acks: u8,
+    /// The longest wait for an ack.
     pub(super) ack_timeout: Span,
-    /// Null: a third of the ack timeout.
+    /// The time between pings. Null stands for a third of the ack timeout.
     pub(super) ping_interval: Option<Span>,
-    /// The scenario as written, if its groups differ. The other fields are those of the first group.
+    /// Set for the scenario as written, if its groups differ. The other fields are then those of the first group.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) per_group: bool,
 }

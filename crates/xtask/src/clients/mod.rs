@@ -78,7 +78,7 @@ pub(crate) fn document() -> Generated {
         bugs = known_bugs(),
         knobs = knobs(),
     );
-    ("docs/clients.md", text)
+    ("docs/clients.md".to_owned(), text)
 }
 
 fn run(overrides: &[&str], client: &str) -> RunResult {

@@ -69,12 +69,15 @@ struct RunFigures {
 pub(crate) fn documents() -> Vec<Generated> {
     let figures = figures();
     vec![
-        ("docs/internals/live-figures.md", page::of(&figures)),
         (
-            "docs/images/live-throughput.svg",
+            "docs/internals/live-figures.md".to_owned(),
+            page::of(&figures),
+        ),
+        (
+            "docs/images/live-throughput.svg".to_owned(),
             chart::throughput(&figures),
         ),
-        ("docs/images/live-api.svg", chart::api(&figures)),
+        ("docs/images/live-api.svg".to_owned(), chart::api(&figures)),
     ]
 }
 

@@ -10,6 +10,7 @@ mod sheet;
 #[cfg(test)]
 mod tests;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_core::units::{BitRate, Bytes};
 use tidegate_report::text::byte_size;
@@ -68,7 +69,7 @@ struct Entry {
 }
 
 /// The time that a price pays for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Period {
     Hour,

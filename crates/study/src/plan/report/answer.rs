@@ -10,7 +10,8 @@ use crate::capacity::nodes::Part;
 use crate::document::{nanoseconds, rate};
 use crate::plan::format::{between, decimal_size, period, price, share};
 use crate::plan::summary::Rejection;
-use crate::plan::{Design, Plan, counted, failover};
+use crate::plan::{Design, Plan, counted};
+use crate::warning::FAILOVER_FINDING;
 
 const SECONDS_PER_DAY: f64 = 86_400.0;
 
@@ -38,7 +39,7 @@ impl Plan {
             .iter()
             .find_map(|it| it.finding.as_ref());
         if finding.is_some() {
-            document.warnings.push(failover::FINDING.to_owned());
+            document.warnings.push(FAILOVER_FINDING.to_owned());
         }
         let lines = [
             Some(self.cost(best)),

@@ -1,0 +1,15 @@
+//! The warning codes that studies add to those of their runs.
+
+/// The runs behind an answer disagree: they scatter too much to rank close settings, a search found no rate, or a run
+/// inside the confirmed range failed.
+pub(crate) const UNSTABLE: &str = "unstable";
+/// No setting has the margin that `tune` asks for, so it recommends the one with the widest.
+pub(crate) const NARROW_MARGIN: &str = "narrow-margin";
+/// The scenario's own rate is outside the range that `capacity` found.
+pub(crate) const NEED_NOT_MET: &str = "need-not-met";
+/// The servers replied with an error during `capacity`, and the scenario has no fault that explains it.
+pub(crate) const SERVER_ERROR: &str = "server-error";
+/// A plan's publishers resume after the loss of a leader, but not without a violation.
+pub(crate) const FAILOVER_FINDING: &str = "failover-finding";
+/// The recommended server policy makes a workload more than 10 % worse than nats-server's does, or no longer carries it.
+pub(crate) const REGRESSION: &str = "regression";
