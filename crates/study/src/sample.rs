@@ -116,6 +116,9 @@ pub struct Sample {
     /// The load on each node of a simulated cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) nodes: Vec<NodeUsage>,
+    /// Messages that got neither an ack nor an error.
+    #[serde(default)]
+    pub(crate) unacknowledged: u64,
     /// The number of gaps that publishers saw.
     #[serde(default)]
     pub(crate) gaps: u64,
@@ -188,6 +191,7 @@ impl Sample {
             .collect();
         Self {
             gaps: totals.gaps,
+            unacknowledged: totals.unacknowledged,
             generator_cpu_ns: cpu_ns.pop(),
             servers_cpu_ns: Some(cpu_ns.iter().sum()).filter(|sum| *sum > 0.0),
             server_cpu_ns: cpu_ns,

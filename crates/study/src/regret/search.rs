@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::matrix::{Candidate, Matrix, STOCK};
 use super::score::{Rank, Scores};
 use crate::tune::setting::{FlowBudget, MAX_OUTSTANDING_ACKS, Setting};
+use crate::tune::window::Window;
 use crate::{Evaluator, Forecast, StudyError, bisect};
 
 /// The defaults of today's clients.
@@ -111,10 +112,13 @@ impl Grid {
 pub(super) fn current(matrix: &Matrix) -> Option<Candidate> {
     let mut config = matrix.workloads.iter().map(|workload| {
         let setting = Setting::current(&workload.scenario.config).filter(|it| !it.per_group)?;
-        Some(Candidate::Client {
-            flow: setting.flow,
-            acks: setting.outstanding_acks,
-        })
+        match setting.window {
+            Window::Fast {
+                flow,
+                outstanding_acks: acks,
+            } => Some(Candidate::Client { flow, acks }),
+            Window::Sync | Window::Async { .. } => None,
+        }
     });
     let first = config.next()?;
     first.filter(|_| config.all(|other| other == first))

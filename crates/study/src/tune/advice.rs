@@ -4,7 +4,7 @@ use tidegate_report::text::{count, short, three_digits};
 use tidegate_scenario::ProfileName;
 
 use super::ranking::Candidate;
-use super::{Baseline, Tuning, price};
+use super::{Baseline, Tuning, price, setting};
 use crate::document::{change, nanoseconds, rate};
 use crate::sample::Status;
 
@@ -71,7 +71,8 @@ impl Tuning {
             figure(
                 |one| one.summary.acks_per_message.map(three_digits),
                 "acks per message",
-            ),
+            )
+            .filter(|_| self.search.is_fast()),
             figure(
                 |one| Some(count(one.lost_per_leader_change? as u64)),
                 "messages lost per leader change",
@@ -86,7 +87,12 @@ impl Tuning {
     }
 
     pub(super) fn gain(&self, role: &str, baseline: &Baseline) -> String {
-        let name = self.name(baseline.candidate.setting);
+        let setting = baseline.candidate.setting;
+        let name = if self.search.is_fast() || setting.per_group {
+            self.name(setting)
+        } else {
+            setting.window.keys()
+        };
         let throughput = if self.search.is_open_loop() {
             "peak throughput"
         } else {
@@ -126,8 +132,18 @@ impl Tuning {
         })
     }
 
+    /// How far an async window can be raised.
+    pub(super) fn largest_window(&self) -> Option<String> {
+        let largest = setting::largest_safe_in_flight(&self.search.scenario.config);
+        (!self.search.is_fast() && largest < u16::MAX).then(|| {
+            format!(
+                "Keep in_flight at or below {largest}, so that the windows of all publishers fit into the stream's ingest queue."
+            )
+        })
+    }
+
     pub(super) fn one_ack_caveat(&self, best: &Candidate) -> Option<String> {
-        if best.setting.outstanding_acks != 1 {
+        if best.setting.window.outstanding_acks() != Some(1) {
             return None;
         }
         let name = |profile: ProfileName| match profile {

@@ -9,8 +9,9 @@ use tidegate_scenario::LiveServers;
 
 use super::ranking::Candidate;
 use super::search::Search;
-use super::setting::{OUTSTANDING_ACKS, Setting};
-use super::{MARGIN_RUNS, Margin, Review, Tuning, forecast, prepare};
+use super::setting::Setting;
+use super::switch::Switch;
+use super::{MARGIN_RUNS, Margin, Review, Tuning, add_notes, forecast, prepare};
 use crate::calibrate::one_way_latency;
 use crate::document::{Table, change, nanoseconds, rate};
 use crate::sample::Status;
@@ -30,13 +31,16 @@ pub(super) struct Prediction {
 /// Like [`run`](super::run), with the search in `simulator` and the finalists measured in `live`.
 ///
 /// # Errors
-/// The scenario has no fast-ingest publisher, the search failed, or the first live run failed.
+/// No publisher has a window, the search failed, or the first live run failed.
 pub fn confirm(
     simulator: &mut Evaluator<'_>,
     live: &mut Evaluator<'_>,
     margin: Option<Margin>,
 ) -> Result<Tuning, StudyError> {
-    let (mut simulated, mut measured) = (prepare(simulator, margin)?, prepare(live, margin)?);
+    let mut simulated = prepare(simulator, simulator.scenario, margin)?;
+    let mut measured = prepare(live, live.scenario, margin)?;
+    add_notes(simulator, &simulated);
+    add_notes(live, &measured);
     let knows_network =
         simulator.header.is_calibrated || simulator.scenario.is_explicit("network.latency");
     if live.runner.servers() == Some(LiveServers::Given)
@@ -72,7 +76,7 @@ pub fn confirm(
         forecast.add(&measured.scenario, MARGIN_RUNS);
     }
     live.runner.begin(forecast);
-    measured.flows = finalists.iter().map(|setting| setting.flow).collect();
+    measured.sizes = finalists.iter().map(|one| one.window.size()).collect();
     let mut review = Review::default();
     let mut measure = || {
         measured.survey(live, &finalists)?;
@@ -80,7 +84,11 @@ pub fn confirm(
         if measured.best().is_none() && measured.drop_margin() {
             measured.confirm(live, &finalists)?;
         }
-        review.measure(live, &mut measured)
+        review.measure(live, &mut measured)?;
+        if !measured.is_fast() {
+            review.switch = Some(predict_switch(simulator, &mut simulated, margin)?);
+        }
+        Ok(())
     };
     let outcome = measure();
     let mut header = live.finish(outcome)?;
@@ -118,19 +126,34 @@ fn shortlist(search: &Search) -> impl Iterator<Item = Setting> {
         .into_iter()
         .chain(usable.map(|one| one.setting))
         .collect();
-    let leaders = OUTSTANDING_ACKS.map(|acks| {
-        order
-            .iter()
-            .copied()
-            .find(|setting| setting.outstanding_acks == acks)
+    let kinds = search.template.windows_of_size(1);
+    let leaders = kinds.into_iter().filter_map(move |kind| {
+        let mut order = order.iter().copied();
+        order.find(|setting| setting.window.is_like(kind.window))
     });
-    let wider = best.zip(search.flows.last()).map(|(best, highest)| {
+    let wider = best.zip(search.sizes.last()).map(|(best, highest)| {
+        let size = best.window.size();
         best.with_window(
-            best.flow.saturating_mul(2).min(*highest).max(best.flow),
-            best.outstanding_acks,
+            best.window
+                .with_size(size.saturating_mul(2).min(*highest).max(size)),
         )
     });
-    leaders.into_iter().flatten().chain(wider)
+    leaders.chain(wider)
+}
+
+/// Compares both clients in the simulator, since the few live runs do not show their highest throughput.
+fn predict_switch(
+    simulator: &mut Evaluator<'_>,
+    simulated: &mut Search,
+    margin: Option<Margin>,
+) -> Result<Switch, StudyError> {
+    let best = simulated.best().map(|best| best.setting);
+    if let Some(best) = best {
+        simulated.measure_loss(simulator, best)?;
+    }
+    let mut switch = Switch::measure(simulator, simulated, best, margin)?;
+    switch.is_prediction = true;
+    Ok(switch)
 }
 
 impl Prediction {
@@ -181,7 +204,7 @@ impl Prediction {
         Table::new(
             "Live against simulated",
             &[
-                "flow/acks",
+                tuning.setting_heading(),
                 "live throughput",
                 "simulated",
                 "live p99",

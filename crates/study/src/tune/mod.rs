@@ -1,6 +1,8 @@
-//! Recommends flow and outstanding acks and, for a scenario with faults, ack timeout and ping interval.
+//! Recommends flow and outstanding acks and, for a scenario with faults, ack timeout and ping interval. For async and
+//! sync publishers it recommends `in_flight`, and compares that with fast ingest.
 
 mod advice;
+mod charts;
 mod confirm;
 mod limits;
 mod margin;
@@ -10,6 +12,8 @@ mod reason;
 mod report;
 mod search;
 pub(crate) mod setting;
+mod switch;
+pub(crate) mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,10 +28,12 @@ use self::limits::{Limits, Verdict};
 pub use self::margin::Margin;
 use self::margin::{RoundTrip, Stress};
 use self::price::ClientBug;
-use self::ranking::{Candidate, HEADROOM, THROUGHPUT_SLACK};
+use self::ranking::{Candidate, HEADROOM, LATENCY_SLACK, THROUGHPUT_SLACK};
 pub(crate) use self::reason::window_advice;
 use self::search::{FINALISTS, Search};
-use self::setting::{OUTSTANDING_ACKS, Setting};
+use self::setting::Setting;
+use self::switch::Switch;
+use self::window::Window;
 use crate::header::Header;
 use crate::length::RunLength;
 use crate::sample::Status;
@@ -41,8 +47,6 @@ const MAX_REFUTATIONS: usize = 3;
 /// A peak throughput is measured over this many of the widest windows that the server allows. The granted flow has
 /// ramped up by the end of the warm-up, and the result is within a few percent of a long run's.
 const PEAK_WINDOWS: f64 = 6.0;
-/// The flow and outstanding acks that most clients default to.
-const CLIENT_DEFAULT: (u16, u8) = (100, 2);
 
 /// The measured publisher settings, and the best of them.
 #[derive(Serialize, JsonSchema)]
@@ -73,7 +77,7 @@ pub struct Tuning {
     closest: Option<Candidate>,
     /// The scenario's own setting.
     current: Option<Baseline>,
-    /// The default of most clients: a flow of 100 with two outstanding acks.
+    /// The default of most clients: a flow of 100 with two outstanding acks, or 4,000 async publishes in flight.
     default: Option<Baseline>,
     /// The settings that the measurements cannot tell from the recommendation.
     tied: Vec<Setting>,
@@ -84,6 +88,9 @@ pub struct Tuning {
     /// With `--confirm`, what the simulator predicted.
     #[serde(skip_serializing_if = "Option::is_none")]
     simulated: Option<confirm::Prediction>,
+    /// For async and sync publishers, what fast ingest would make of the same load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fast_ingest: Option<Switch>,
     /// Whether `closest` passed its repeats, and failed only on a fresh seed.
     #[serde(skip)]
     is_refuted: bool,
@@ -136,19 +143,32 @@ struct Review {
     limits: Option<Limits>,
     with_two_acks: Option<Setting>,
     client_bugs: Vec<ClientBug>,
+    switch: Option<Switch>,
 }
 
-/// Searches the settings of the scenario's fast-ingest publishers.
+/// Searches the settings of the scenario's fast-ingest publishers or, if it has none, of its async and sync ones.
 ///
 /// # Errors
 /// The scenario has no such publisher, or the first run failed.
 pub fn run(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Tuning, StudyError> {
-    let mut search = prepare(evaluator, margin)?;
+    let mut search = prepare(evaluator, evaluator.scenario, margin)?;
+    add_notes(evaluator, &search);
     evaluator.begin(forecast(&search));
     let mut review = Review::default();
-    let outcome = search
-        .run(evaluator)
-        .and_then(|()| review.measure(evaluator, &mut search));
+    let mut measure = || {
+        search.run(evaluator)?;
+        review.measure(evaluator, &mut search)?;
+        if !search.is_fast() {
+            review.switch = Some(Switch::measure(
+                evaluator,
+                &search,
+                review.confirmed,
+                margin,
+            )?);
+        }
+        Ok(())
+    };
+    let outcome = measure();
     Ok(Tuning::conclude(
         evaluator.finish(outcome)?,
         search,
@@ -182,7 +202,7 @@ impl Review {
         for _ in 0..MAX_REFUTATIONS {
             // This repeats further settings, one of which may turn out to be the best.
             let with_two_acks = match search.best() {
-                Some(best) if best.setting.outstanding_acks == 1 => {
+                Some(best) if best.setting.window.outstanding_acks() == Some(1) => {
                     search.best_with_two_acks(evaluator)?
                 }
                 _ => None,
@@ -207,8 +227,19 @@ impl Review {
     }
 }
 
-fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Search, StudyError> {
-    let scenario = evaluator.scenario;
+fn add_notes(evaluator: &mut Evaluator<'_>, search: &Search) {
+    evaluator.describe_hardware(evaluator.scenario, evaluator.scenario);
+    if !search.can_delay && search.is_open_loop() {
+        let note = "A longer round trip was not tested, because tidegate cannot add latency to existing servers.";
+        evaluator.header.notes.push(note.to_owned());
+    }
+}
+
+fn prepare(
+    evaluator: &mut Evaluator<'_>,
+    scenario: &Spec,
+    margin: Option<Margin>,
+) -> Result<Search, StudyError> {
     let config = &scenario.config;
     if margin.is_some() && !workload::is_open_loop(config) {
         return Err(StudyError::Usage(
@@ -217,7 +248,7 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
     }
     let current = Setting::current(config).ok_or_else(|| {
         StudyError::Usage(format!(
-            "{}: no publisher uses fast ingest, so there is no flow to tune; set client = \"core\", or use \
+            "{}: atomic and core NATS publishers have no window to tune; use --client fast or --client async, or \
              `tidegate sweep` for other keys",
             scenario.file
         ))
@@ -228,7 +259,6 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
     } else {
         3
     };
-    evaluator.describe_hardware(scenario, scenario);
     let margin = margin.unwrap_or_default();
     let can_delay = evaluator.runner.servers() != Some(LiveServers::Given);
     let wanted = if can_delay {
@@ -236,11 +266,19 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
     } else {
         margin.with_factor(Stress::RoundTrip, 1.0)
     };
-    if !can_delay && workload::is_open_loop(config) {
-        let note = "A longer round trip was not tested, because tidegate cannot add latency to existing servers.";
-        evaluator.header.notes.push(note.to_owned());
-    }
-    let run_length = RunLength::of_saturation(evaluator, scenario)?;
+    let (sizes, pilot) = if current.window.is_fast() {
+        (
+            setting::coarse_flows(config, evaluator.is_live()),
+            scenario.clone(),
+        )
+    } else {
+        // The present window may be far too small, and the length of the runs must suit the wide ones too.
+        let in_flight = current.client_default().window.size();
+        let in_flight = in_flight.min(setting::largest_safe_in_flight(config));
+        let wide = current.with_window(Window::Async { in_flight });
+        (setting::coarse_in_flight(config), wide.apply(scenario))
+    };
+    let run_length = RunLength::of_saturation(evaluator, &pilot)?;
     let scenario = shortened(
         scenario,
         run_length.or_offered(scenario),
@@ -266,17 +304,14 @@ fn prepare(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Sear
         can_delay,
         is_predictable: !evaluator.is_live()
             && workload::is_uniform(config)
-            && config.publishers[0].client.is_fast_ingest(),
-        baselines: [
-            current,
-            current.with_window(CLIENT_DEFAULT.0, CLIENT_DEFAULT.1),
-        ],
-        template: if disrupted {
+            && Window::of(&config.publishers[0]).is_some(),
+        baselines: [current, current.client_default()],
+        template: if disrupted && current.window.is_fast() {
             current.with_safe_timers(config)
         } else {
             current
         },
-        flows: setting::coarse_flows(&scenario.config, evaluator.is_live()),
+        sizes,
         repeats: evaluator.repeats.unwrap_or(default_repeats),
         candidates: BTreeMap::new(),
         scenario,
@@ -303,8 +338,8 @@ pub(crate) fn shortened(scenario: &Spec, run_length: RunLength, live: bool) -> S
 }
 
 fn forecast(search: &Search) -> Forecast {
-    let windows = search.flows.len() * OUTSTANDING_ACKS.len() * 3 / 2;
-    let timers = if search.is_disrupted() {
+    let windows = search.sizes.len() * search.template.windows_of_size(1).len() * 3 / 2;
+    let timers = if search.tunes_timers() {
         search
             .template
             .timer_variants(search.baselines[0], &search.scenario.config)
@@ -325,33 +360,43 @@ fn forecast(search: &Search) -> Forecast {
 }
 
 impl Tuning {
-    /// The best setting, unless none meets the objective.
+    /// The best fast-ingest setting, unless none meets the objective. For async or sync publishers, it is the one that
+    /// they would switch to.
     pub fn recommended(&self) -> Option<Recommendation> {
-        let setting = self.recommended.as_ref()?.setting;
+        let (best, limits) = match &self.fast_ingest {
+            Some(switch) => (&switch.recommended, switch.limits),
+            None => (&self.recommended, self.limits),
+        };
+        let setting = best.as_ref()?.setting;
         let duration = |span: Span| Duration::from_nanos(span.0.as_nanos());
         Some(Recommendation {
-            flow: setting.flow,
-            outstanding_acks: setting.outstanding_acks,
+            flow: setting.window.size(),
+            outstanding_acks: setting.window.outstanding_acks()?,
             ack_timeout: duration(setting.ack_timeout),
             ping_interval: setting.ping_interval.map(duration),
             per_group: setting.per_group,
-            max_rate_per_second: self.limits.and_then(|limits| limits.rate_per_second),
-            max_round_trip: self
-                .limits
+            max_rate_per_second: limits.and_then(|limits| limits.rate_per_second),
+            max_round_trip: limits
                 .and_then(|limits| Some(Duration::from_nanos(limits.round_trip_ns? as u64))),
         })
     }
 
+    /// For async or sync publishers, the best `in_flight`, unless none meets the objective.
+    pub fn recommended_in_flight(&self) -> Option<u16> {
+        let window = self.recommended.as_ref()?.setting.window;
+        (!window.is_fast()).then(|| window.size())
+    }
+
     fn conclude(mut header: Header, search: Search, review: Review, slo: Slo) -> Self {
         let config = &search.scenario.config;
-        let goal = if search.is_open_loop() {
+        let margin = search.wanted.describe_all();
+        let margin = margin.as_deref().unwrap_or("the load");
+        let goal = if search.is_open_loop() && search.is_fast() {
+            format!("the lowest response time p99 that carries {margin}")
+        } else if search.is_open_loop() {
             format!(
-                "the lowest response time p99 that carries {}",
-                search
-                    .wanted
-                    .describe_all()
-                    .as_deref()
-                    .unwrap_or("the load")
+                "the smallest window that carries {margin}, with a response time p99 within {:.0} % of the lowest",
+                LATENCY_SLACK * 100.0
             )
         } else {
             format!(
@@ -414,6 +459,7 @@ impl Tuning {
             pareto_front: ranking.pareto_front(),
             candidates: search.candidates.values().cloned().collect(),
             simulated: None,
+            fast_ingest: review.switch,
             header,
             search,
             slo,

@@ -66,12 +66,13 @@ impl Search {
         }
         let changes: usize = samples.iter().map(|sample| sample.leader_changes).sum();
         let lost: Option<u64> = samples.iter().map(|sample| sample.lost).sum();
-        let loss = lost
-            .filter(|_| changes > 0)
-            .map(|lost| (lost as f64 / changes as f64).round());
-        self.candidates
-            .entry(setting)
-            .and_modify(|one| one.lost_per_leader_change = loss);
+        let in_doubt: u64 = samples.iter().map(|sample| sample.unacknowledged).sum();
+        let per_change =
+            |messages: u64| (changes > 0).then(|| (messages as f64 / changes as f64).round());
+        self.candidates.entry(setting).and_modify(|one| {
+            one.lost_per_leader_change = lost.and_then(per_change);
+            one.in_doubt_per_leader_change = per_change(in_doubt);
+        });
         Ok(())
     }
 

@@ -17,8 +17,8 @@ pub(super) const THROUGHPUT_SLACK: f64 = 0.05;
 pub(super) const HEADROOM: f64 = 0.2;
 /// Smaller relative differences decide nothing.
 pub(super) const NEGLIGIBLE: f64 = 0.01;
-/// When an outage sets the p99, a setting may give up this share of the latency without faults for less loss.
-const LATENCY_SLACK: f64 = 0.1;
+/// A setting may give up this share of the latency for less loss: if an outage sets the p99, or for a smaller async window.
+pub(super) const LATENCY_SLACK: f64 = 0.1;
 /// An ack timeout should exceed the longest wait seen by this factor: a few repeats may see only
 /// elections of 4 s, and one with a split vote takes 12 s.
 const TIMEOUT_MARGIN: f64 = 3.0;
@@ -46,6 +46,9 @@ pub(super) struct Candidate {
     /// The messages lost when the leader is killed. It is measured only for the recommendation and the current setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost_per_leader_change: Option<f64>,
+    /// The messages whose fate their publishers then do not learn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) in_doubt_per_leader_change: Option<f64>,
     /// The part of the margin that is not carried.
     #[serde(skip)]
     pub(super) fails_under: Option<Stress>,
@@ -66,6 +69,7 @@ impl Candidate {
             has_margin: None,
             p99_without_faults_ns: None,
             lost_per_leader_change: None,
+            in_doubt_per_leader_change: None,
             fails_under: None,
             saturation: None,
             samples: Vec::new(),
@@ -78,13 +82,22 @@ impl Candidate {
             .unwrap_or_else(|| self.summary.p99())
     }
 
+    /// The same for the first seed, which every setting has run with.
+    pub(super) fn first_p99(&self) -> Option<f64> {
+        let first = self.samples.first().and_then(|sample| sample.p99_ns);
+        self.p99_without_faults_ns.or(first)
+    }
+
     /// The messages that one publisher may have in flight.
     pub(super) fn window(&self) -> f64 {
-        let flow = self
-            .summary
-            .granted_flow
-            .unwrap_or_else(|| self.setting.flow.into());
-        flow * f64::from(self.setting.outstanding_acks)
+        let window = self.setting.window;
+        match window.outstanding_acks() {
+            Some(acks) => {
+                let flow = self.summary.granted_flow;
+                flow.unwrap_or_else(|| window.size().into()) * f64::from(acks)
+            }
+            None => window.size().into(),
+        }
     }
 
     pub(super) fn rule_out(
@@ -120,6 +133,9 @@ pub(super) struct Ranking<'a> {
     pub(super) order: Vec<&'a Candidate>,
     /// The throughput that a closed loop must reach; 0 for an open loop.
     min_throughput: f64,
+    /// The p99 that an async window must stay within at a stated rate. Any window that is large enough has about the same
+    /// p99, so the smallest is best: it leaves the fewest messages in doubt.
+    max_p99: Option<f64>,
     needs_headroom: bool,
 }
 
@@ -130,15 +146,22 @@ impl<'a> Ranking<'a> {
         needs_headroom: bool,
     ) -> Self {
         // A scenario may have more outstanding acks than ADR-50 allows, but that is never advised.
-        let allowed = candidates.filter(|one| one.setting.outstanding_acks <= MAX_OUTSTANDING_ACKS);
+        let allowed = candidates
+            .filter(|one| one.setting.window.outstanding_acks() <= Some(MAX_OUTSTANDING_ACKS));
         let order: Vec<&Candidate> = allowed.collect();
         let mut ranking = Self {
             order: order.clone(),
             min_throughput: 0.0,
+            max_p99: None,
             needs_headroom,
         };
         if let (Some(fastest), false) = (ranking.fastest(), open_loop) {
             ranking.min_throughput = fastest.summary.throughput() * (1.0 - THROUGHPUT_SLACK);
+        }
+        if open_loop && order.iter().all(|one| !one.setting.window.is_fast()) {
+            let holding = order.iter().filter(|one| ranking.holds(one));
+            let lowest = holding.filter_map(|one| one.first_p99()).reduce(f64::min);
+            ranking.max_p99 = lowest.map(|lowest| lowest * (1.0 + LATENCY_SLACK));
         }
         let mut order = order;
         order.sort_by(|a, b| ranking.compare(a, b));
@@ -147,6 +170,7 @@ impl<'a> Ranking<'a> {
 
     fn compare(&self, a: &Candidate, b: &Candidate) -> Ordering {
         match (self.accepts(a), self.accepts(b)) {
+            (true, true) if self.max_p99.is_some() => a.setting.window.cmp(&b.setting.window),
             (true, true) => a.p99().total_cmp(&b.p99()),
             (false, false) if a.summary.status.max(b.summary.status) == Status::Ok => {
                 b.peak().total_cmp(&a.peak())
@@ -164,7 +188,11 @@ impl<'a> Ranking<'a> {
     }
 
     pub(super) fn accepts(&self, candidate: &Candidate) -> bool {
-        self.holds(candidate) && candidate.summary.throughput() >= self.min_throughput
+        self.holds(candidate)
+            && candidate.summary.throughput() >= self.min_throughput
+            && self
+                .max_p99
+                .is_none_or(|max| candidate.first_p99() <= Some(max))
     }
 
     pub(super) fn accepted(&self) -> impl Iterator<Item = &'a Candidate> {
@@ -186,6 +214,9 @@ impl<'a> Ranking<'a> {
 
     /// The lowest p99. Among equals: a safe timeout, a short outage, no change, and then spare throughput.
     pub(super) fn best(&self, current: Setting, disrupted: bool) -> Option<&'a Candidate> {
+        if self.max_p99.is_some() {
+            return self.accepted().next();
+        }
         let mut best: Vec<&Candidate> = self.accepted().collect();
         if best.iter().any(|one| one.p99_without_faults_ns.is_some()) {
             let lowest = best.first()?.p99();
@@ -225,7 +256,7 @@ impl<'a> Ranking<'a> {
         keep_lowest(&|one| f64::from(one.setting != current));
         keep_lowest(&|one| f64::from(!one.setting.has_timers_of(current)));
         keep_lowest(&timeout);
-        keep_lowest(&|one| f64::from(one.setting.outstanding_acks == 1));
+        keep_lowest(&|one| f64::from(one.setting.window.outstanding_acks() == Some(1)));
         keep_lowest(&|one| 1.0 / one.peak());
         best.into_iter().min_by_key(|one| one.setting)
     }
@@ -236,6 +267,7 @@ impl<'a> Ranking<'a> {
             |a: Option<Estimate>, b| a.zip(b).is_some_and(|(a, b)| a.overlaps(b, NEGLIGIBLE));
         let tied = self.order.iter().filter(|other| {
             other.setting != best.setting
+                && self.max_p99.is_none()
                 && self.holds(other)
                 && other.has_margin == best.has_margin
                 && match best.p99_without_faults_ns {

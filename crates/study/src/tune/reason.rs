@@ -14,10 +14,13 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
     if best.setting.per_group {
         return "no setting shared by all groups does better".to_owned();
     }
+    if !search.is_fast() {
+        return explain_in_flight(search, best);
+    }
     let budget = FlowBudget::of(&search.scenario.config);
     let cap_of = |one: &Candidate| {
         budget.filter(|budget| {
-            one.setting.flow >= budget.share
+            one.setting.window.size() >= budget.share
                 && one.summary.granted_flow.map(f64::round) == Some(budget.share.into())
         })
     };
@@ -26,25 +29,25 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
             .candidates
             .values()
             .filter(|one| one.setting.has_timers_of(search.template));
-        all.filter(|one| one.setting.outstanding_acks == best.setting.outstanding_acks)
+        all.filter(|one| one.setting.window.is_like(best.setting.window))
     };
-    let flow = cap_of(best).map_or(best.setting.flow, |budget| budget.share);
+    let flow = cap_of(best).map_or(best.setting.window.size(), |budget| budget.share);
     // The nearest flows may be indistinguishable from the best, which explains nothing.
     let tied = search.ranking().tied_with(best);
     let distinct = || row().filter(|one| !tied.contains(&one.setting));
     let compare = |other: &Candidate| {
         Some(format!(
             "flow {} {}",
-            other.setting.flow,
+            other.setting.window.size(),
             drawback(search, best, other)?
         ))
     };
     let lower = distinct()
         .rev()
-        .filter(|one| one.setting.flow < flow)
+        .filter(|one| one.setting.window.size() < flow)
         .find_map(compare);
     let higher = distinct()
-        .filter(|one| one.setting.flow > flow)
+        .filter(|one| one.setting.window.size() > flow)
         .find_map(compare);
     let outage = best.p99_without_faults_ns.map(|without| {
         format!(
@@ -80,6 +83,28 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
     clauses.join("; ")
 }
 
+fn explain_in_flight(search: &Search, best: &Candidate) -> String {
+    let descending = search.candidates.values().rev();
+    let mut smaller =
+        descending.filter(|one| one.setting.window.size() < best.setting.window.size());
+    let smaller = smaller.find_map(|other| {
+        let drawback = drawback(search, best, other)?;
+        Some(format!(
+            "a window of {} {drawback}; ",
+            other.setting.window.size()
+        ))
+    });
+    let larger = if search.is_open_loop() {
+        "a larger window is no faster"
+    } else {
+        "a larger window mostly adds queueing delay"
+    };
+    format!(
+        "{}{larger}, and leaves more messages in doubt after a failure",
+        smaller.unwrap_or_default()
+    )
+}
+
 fn grant(budget: FlowBudget) -> String {
     let FlowBudget {
         total,
@@ -95,10 +120,7 @@ fn grant(budget: FlowBudget) -> String {
 
 fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> Option<String> {
     // Compare runs with the same seed: `other` may have only the first.
-    let first_p99 = |one: &Candidate| {
-        let first = one.samples.first().and_then(|sample| sample.p99_ns);
-        one.p99_without_faults_ns.or(first).unwrap_or(0.0)
-    };
+    let first_p99 = |one: &Candidate| one.first_p99().unwrap_or(0.0);
     let is_slower = first_p99(other) > first_p99(best) * (1.0 + NEGLIGIBLE / 2.0);
     Some(match other.summary.status {
         Status::Stall | Status::Violation if other.summary.cause.is_some() => {
@@ -117,12 +139,12 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> Option<Stri
         Status::Ok if search.needs_headroom && other.has_headroom == Some(false) => {
             format!("cannot carry {:.0} % more load", HEADROOM * 100.0)
         }
-        Status::Ok if !search.confirmed().accepts(other) => format!(
+        Status::Ok if !search.is_open_loop() && !search.confirmed().accepts(other) => format!(
             "gives up more than {:.0} % of the best throughput",
             THROUGHPUT_SLACK * 100.0
         ),
         Status::Ok if !is_slower => return None,
-        Status::Ok if other.setting.flow < best.setting.flow => {
+        Status::Ok if other.setting.window.size() < best.setting.window.size() => {
             "makes messages wait for room in the window".to_owned()
         }
         Status::Ok if search.is_open_loop() => {
@@ -157,8 +179,8 @@ pub(crate) fn window_advice(config: &Config) -> Option<String> {
     let share = FlowBudget::of(config)?.share;
     Some(
         match (
-            current.flow < share,
-            current.outstanding_acks < MAX_OUTSTANDING_ACKS,
+            current.window.size() < share,
+            current.window.outstanding_acks()? < MAX_OUTSTANDING_ACKS,
         ) {
             (true, _) => format!(
                 "The server would grant a flow of up to {share}; `tidegate tune` finds the best."

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use tidegate_report::Column;
-use tidegate_report::chart::{Chart, HeatMap, Plot, Scale, Unit};
 use tidegate_report::text::short;
 
 use super::Tuning;
 use super::ranking::{Candidate, HEADROOM};
-use super::setting::{OUTSTANDING_ACKS, Setting};
+use super::setting::Setting;
+use super::window::Window;
 use crate::document::{Table, nanoseconds, or_dash, rate, spaced};
 use crate::estimate::show;
 use crate::sample::{self, Metric, Status};
@@ -20,7 +20,6 @@ use crate::{Document, Study};
 const MAX_LISTED: usize = 8;
 /// A wider relative confidence interval of the recommended p99 is a warning.
 const MAX_SCATTER: f64 = 0.5;
-const MAX_COLUMNS: usize = 10;
 
 impl Study for Tuning {
     fn document(&self) -> Document {
@@ -68,7 +67,7 @@ impl Study for Tuning {
             document.tables.push(simulated.table(self));
         }
         let front = &self.pareto_front;
-        if !front.is_empty() {
+        if self.search.is_fast() && !front.is_empty() {
             let title = if front.len() > MAX_LISTED {
                 "Pareto front (abridged)"
             } else {
@@ -82,21 +81,14 @@ impl Study for Tuning {
         document
             .appendix
             .push(self.table("All settings", self.candidates.iter()));
-        document.charts = vec![
-            self.heat_map(
-                "latency-map",
-                &format!("p99 {}{}", self.latency, self.without_faults()),
-                Unit::Nanoseconds,
-                Candidate::p99,
-            ),
-            self.heat_map(
-                "throughput-map",
-                self.throughput_label(),
-                Unit::Count,
-                Candidate::peak,
-            ),
-            self.pareto_plot(),
-        ];
+        document.charts = self.charts();
+        if let Some(switch) = &self.fast_ingest {
+            let best = switch.recommended.as_ref();
+            let setting = best.map(|best| self.describe(best.setting));
+            document.details.push(switch.verdict(setting.as_deref()));
+            document.tables.extend(switch.table());
+            document.charts.extend(switch.chart(&self.header));
+        }
         document
     }
 
@@ -104,11 +96,14 @@ impl Study for Tuning {
         let column = |name, value: fn(&Candidate) -> Option<f64>| {
             Column::numbers(name, self.candidates.iter().map(value).collect())
         };
-        let mut columns = vec![
-            column("flow", |one| Some(one.setting.flow.into())),
-            column("outstanding_acks", |one| {
-                Some(one.setting.outstanding_acks.into())
-            }),
+        let size = |one: &Candidate| Some(one.setting.window.size().into());
+        let mut columns = if self.search.is_fast() {
+            let acks = |one: &Candidate| one.setting.window.outstanding_acks().map(f64::from);
+            vec![column("flow", size), column("outstanding_acks", acks)]
+        } else {
+            vec![column("in_flight", size)]
+        };
+        columns.extend([
             column("ack_timeout_ns", |one| {
                 Some(one.setting.ack_timeout.0.as_nanos() as f64)
             }),
@@ -117,7 +112,7 @@ impl Study for Tuning {
             }),
             column("has_headroom", |one| one.has_headroom.map(f64::from)),
             column("peak_per_second", |one| one.peak_per_second),
-        ];
+        ]);
         let summaries: Vec<_> = self.candidates.iter().map(|one| &one.summary).collect();
         columns.extend(sample::columns(&summaries));
         columns.extend([
@@ -138,6 +133,8 @@ impl Tuning {
         let [current, default] = self.search.baselines;
         let verb = if best.setting == current {
             "Keep"
+        } else if current.window == Window::Sync {
+            "Publish asynchronously, with"
         } else {
             "Use"
         };
@@ -150,6 +147,7 @@ impl Tuning {
             .extend(narrow.as_ref().map(|_| NARROW_MARGIN.to_owned()));
         let details = &mut document.details;
         details.extend(self.holds().into_iter().chain(narrow));
+        details.extend(self.largest_window());
         details.push(self.price(best));
         details.extend(self.bugs().chain(self.one_ack_caveat(best)));
         let baselines = [
@@ -179,11 +177,10 @@ impl Tuning {
                     .to_owned(),
             );
         }
-        let (same_window, others): (Vec<Setting>, Vec<Setting>) =
-            self.tied.iter().partition(|tied| {
-                (tied.flow, tied.outstanding_acks)
-                    == (best.setting.flow, best.setting.outstanding_acks)
-            });
+        let (same_window, others): (Vec<Setting>, Vec<Setting>) = self
+            .tied
+            .iter()
+            .partition(|tied| tied.window == best.setting.window);
         let mut names: Vec<String> = others
             .iter()
             .take(MAX_LISTED)
@@ -204,12 +201,17 @@ impl Tuning {
                 .details
                 .push(format!("Statistically tied: {}.", names.join(", ")));
         }
-        document.tiles = vec![
-            (best.setting.flow.to_string(), "flow".to_owned()),
-            (
-                best.setting.outstanding_acks.to_string(),
-                "outstanding acks".to_owned(),
-            ),
+        let window = best.setting.window;
+        let size = window.size().to_string();
+        document.tiles = match window.outstanding_acks() {
+            _ if best.setting.per_group => Vec::new(),
+            Some(acks) => vec![
+                (size, "flow".to_owned()),
+                (acks.to_string(), "outstanding acks".to_owned()),
+            ],
+            None => vec![(size, "messages in flight".to_owned())],
+        };
+        document.tiles.extend([
             (
                 show(best.summary.throughput_per_second, rate),
                 "throughput".to_owned(),
@@ -218,7 +220,7 @@ impl Tuning {
                 show(best.summary.p99_ns, nanoseconds),
                 format!("{} p99", self.latency),
             ),
-        ];
+        ]);
         if let Some(limits) = self.limits {
             let tiles = [
                 (limits.rate_per_second.map(rate), "holds up to this rate"),
@@ -230,9 +232,6 @@ impl Tuning {
                     .filter_map(|(value, label)| Some((value?, label.to_owned()))),
             );
         }
-        if best.setting.per_group {
-            document.tiles.drain(..2);
-        }
     }
 
     /// As a scenario file writes it.
@@ -240,11 +239,8 @@ impl Tuning {
         if setting.per_group {
             return "the settings of each group".to_owned();
         }
-        let mut text = format!(
-            "flow = {}, outstanding_acks = {}",
-            setting.flow, setting.outstanding_acks
-        );
-        if self.search.is_disrupted() {
+        let mut text = setting.window.keys();
+        if setting.window.is_fast() && self.search.is_disrupted() {
             text += &format!(", ack_timeout = \"{}\"", setting.ack_timeout);
             text.extend(
                 setting
@@ -256,7 +252,7 @@ impl Tuning {
     }
 
     pub(super) fn name(&self, setting: Setting) -> String {
-        match (self.search.is_disrupted(), setting.ping_interval) {
+        match (self.search.tunes_timers(), setting.ping_interval) {
             (false, _) => setting.to_string(),
             (true, None) => format!("{setting} (timeout {})", setting.ack_timeout),
             (true, Some(ping)) => {
@@ -265,8 +261,16 @@ impl Tuning {
         }
     }
 
+    pub(super) const fn setting_heading(&self) -> &'static str {
+        if self.search.is_fast() {
+            "flow/acks"
+        } else {
+            "in_flight"
+        }
+    }
+
     /// The settings that the report singles out, each once.
-    fn roles(&self) -> impl Iterator<Item = (&'static str, &Candidate)> {
+    pub(super) fn roles(&self) -> impl Iterator<Item = (&'static str, &Candidate)> {
         let [current, default] =
             [&self.current, &self.default].map(|baseline| Some(&baseline.as_ref()?.candidate));
         let roles = [
@@ -285,7 +289,11 @@ impl Tuning {
     fn table<'a>(&self, title: &str, candidates: impl Iterator<Item = &'a Candidate>) -> Table {
         let (open_loop, disrupted) = (self.search.is_open_loop(), self.search.is_disrupted());
         let latency = format!("{} p99", self.latency);
-        let mut headings = vec!["flow/acks", "granted flow", &latency, "throughput"];
+        let mut headings = vec![self.setting_heading()];
+        if self.search.is_fast() {
+            headings.push("granted flow");
+        }
+        headings.extend([latency.as_str(), "throughput"]);
         let candidates: Vec<&Candidate> = candidates.collect();
         let others: [(&str, Metric); 2] = [
             ("stored p99", |summary| summary.stored_p99_ns),
@@ -308,12 +316,14 @@ impl Tuning {
         headings.push("");
         let rows = candidates.iter().map(|one| {
             let summary = &one.summary;
-            let mut row = vec![
-                self.name(one.setting),
-                or_dash(summary.granted_flow, short),
+            let mut row = vec![self.name(one.setting)];
+            if self.search.is_fast() {
+                row.push(or_dash(summary.granted_flow, short));
+            }
+            row.extend([
                 show(summary.p99_ns, nanoseconds),
                 show(summary.throughput_per_second, rate),
-            ];
+            ]);
             row.extend(
                 others
                     .iter()
@@ -346,116 +356,5 @@ impl Tuning {
             row
         });
         Table::new(title, &headings, rows)
-    }
-
-    fn without_faults(&self) -> &'static str {
-        if self.outage_sets_p99 {
-            " without faults"
-        } else {
-            ""
-        }
-    }
-
-    fn throughput_label(&self) -> &'static str {
-        if self.search.is_open_loop() {
-            "Peak throughput (msg/s)"
-        } else {
-            "Throughput (msg/s)"
-        }
-    }
-
-    /// The coarse grid, and a column for the recommended flow.
-    fn heat_map(
-        &self,
-        name: &'static str,
-        label: &str,
-        unit: Unit,
-        value: fn(&Candidate) -> f64,
-    ) -> Chart {
-        let best = self
-            .recommended
-            .as_ref()
-            .filter(|best| !best.setting.per_group);
-        let grid = &self.search.flows;
-        let shown = spaced(grid.len(), MAX_COLUMNS)
-            .into_iter()
-            .map(|index| grid[index]);
-        let flows: BTreeSet<u16> = shown.chain(best.map(|best| best.setting.flow)).collect();
-        let mut map = HeatMap::new(
-            self.header
-                .caption(name, &format!("{label} by flow and outstanding acks")),
-            ("flow", flows.iter().map(u16::to_string).collect()),
-            (
-                "outstanding acks",
-                OUTSTANDING_ACKS.iter().map(u8::to_string).collect(),
-            ),
-            unit,
-            matches!(unit, Unit::Count),
-        );
-        for (column, flow) in flows.into_iter().enumerate() {
-            for (row, acks) in OUTSTANDING_ACKS.into_iter().enumerate() {
-                let best = best.filter(|best| {
-                    (best.setting.flow, best.setting.outstanding_acks) == (flow, acks)
-                });
-                match self
-                    .search
-                    .candidates
-                    .get(&self.search.template.with_window(flow, acks))
-                    .or(best)
-                {
-                    Some(one) if one.summary.status >= Status::Failed => {
-                        map.note(column, row, one.summary.status.label());
-                    }
-                    // Its latency only reflects the length of the run.
-                    Some(one)
-                        if one.summary.status == Status::Overloaded
-                            && matches!(unit, Unit::Nanoseconds) =>
-                    {
-                        map.note(column, row, "overload");
-                    }
-                    Some(one) => map.cell(column, row, value(one)),
-                    None => {}
-                }
-                if best.is_some() {
-                    map.outline(column, row);
-                }
-            }
-        }
-        map.chart()
-    }
-
-    fn pareto_plot(&self) -> Chart {
-        let mut plot = Plot::new(
-            self.header.caption(
-                "pareto",
-                "Latency against throughput, for each flow/acks setting",
-            ),
-            Scale::linear(&self.throughput_label().to_lowercase(), Unit::Count),
-            Scale::new(
-                &format!("{} p99{}", self.latency, self.without_faults()),
-                Unit::Nanoseconds,
-            ),
-        );
-        let point = |one: &Candidate| (one.peak(), one.p99());
-        let working = self
-            .candidates
-            .iter()
-            .filter(|one| one.summary.status <= Status::MissesSlo);
-        plot.scatter(
-            "settings that carry the load",
-            &working.map(point).collect::<Vec<_>>(),
-        );
-        let front = self
-            .pareto_front
-            .iter()
-            .map(|setting| point(&self.search.candidates[setting]));
-        plot.line("Pareto front", &front.collect::<Vec<_>>());
-        for (role, one) in self
-            .roles()
-            .filter(|(_, one)| one.summary.status < Status::Failed)
-        {
-            plot.highlight(&format!("{role} {}", one.setting), one.peak(), one.p99());
-        }
-        plot.chart()
     }
 }

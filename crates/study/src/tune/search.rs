@@ -2,18 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidegate_scenario::Spec;
+use tidegate_scenario::{Spec, Warning};
 
 use super::limits::{GUARD, Refutation};
 use super::margin::{Margin, RoundTrip, Stress};
 use super::ranking::{Candidate, HEADROOM, Ranking};
-use super::setting::{OUTSTANDING_ACKS, Setting};
+use super::setting::Setting;
 use crate::sample::{Status, Summary};
 use crate::{Evaluator, Sample, StudyError, Trial, bisect, workload};
 
 /// Flows within this factor of each other are not bisected further.
 const SIM_RESOLUTION: f64 = 1.02;
 const LIVE_RESOLUTION: f64 = 1.8;
+/// An async window has no effect on latency once it is large enough, so it needs no finer steps than these.
+const IN_FLIGHT_RESOLUTION: f64 = 1.1;
 /// A leader whose p99 is worse than the best by more than this factor is not refined.
 const CONTENDER_FACTOR: f64 = 1.6;
 /// Simulated throughput is jagged in the flow. So the neighbours of a setting with a lower p99 than the best are
@@ -25,6 +27,9 @@ const SIM_FINAL_ROUNDS: usize = 3;
 pub(super) const FINALISTS: usize = 3;
 /// An outage sets the p99 if it is this many times that of the same load without faults.
 const OUTAGE_FACTOR: f64 = 2.0;
+
+const OVERFLOW: &str =
+    "the windows together exceed the stream's ingest queue, which refuses messages when it is full";
 
 pub(super) struct Search {
     pub(super) scenario: Spec,
@@ -46,7 +51,8 @@ pub(super) struct Search {
     pub(super) baselines: [Setting; 2],
     /// Has the timers with which windows are compared.
     pub(super) template: Setting,
-    pub(super) flows: Vec<u16>,
+    /// The flows, or values of `in_flight`, of the coarse grid.
+    pub(super) sizes: Vec<u16>,
     pub(super) repeats: usize,
     pub(super) candidates: BTreeMap<Setting, Candidate>,
 }
@@ -54,6 +60,16 @@ pub(super) struct Search {
 impl Search {
     pub(super) fn is_open_loop(&self) -> bool {
         workload::is_open_loop(&self.scenario.config)
+    }
+
+    /// Whether the publishers use fast ingest. Otherwise they are async or sync.
+    pub(super) const fn is_fast(&self) -> bool {
+        self.template.window.is_fast()
+    }
+
+    /// Whether the ack timeout and the ping interval are tuned too.
+    pub(super) fn tunes_timers(&self) -> bool {
+        self.is_fast() && self.is_disrupted()
     }
 
     pub(super) fn is_disrupted(&self) -> bool {
@@ -84,14 +100,12 @@ impl Search {
 
     pub(super) fn best(&self) -> Option<&Candidate> {
         self.confirmed()
-            .best(self.baselines[0], self.is_disrupted())
+            .best(self.baselines[0], self.tunes_timers())
     }
 
     pub(super) fn run(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
-        let grid = self
-            .flows
-            .iter()
-            .flat_map(|flow| OUTSTANDING_ACKS.map(|acks| self.template.with_window(*flow, acks)));
+        let sizes = self.sizes.iter();
+        let grid = sizes.flat_map(|size| self.template.windows_of_size(*size));
         self.survey(evaluator, &grid.chain(self.baselines).collect())?;
         self.refine(evaluator)?;
         self.confirm_finalists(evaluator)?;
@@ -101,7 +115,7 @@ impl Search {
         }
         if let Some(best) = self
             .best()
-            .filter(|best| self.is_disrupted() && !best.setting.per_group)
+            .filter(|best| self.tunes_timers() && !best.setting.per_group)
         {
             let variants = best
                 .setting
@@ -110,9 +124,8 @@ impl Search {
         }
         if let Some(best) = self.best() {
             // Completes the heat map's column, and shows what the other ack counts cost.
-            let column =
-                OUTSTANDING_ACKS.map(|acks| self.template.with_window(best.setting.flow, acks));
-            self.measure(evaluator, &column.into(), 1)?;
+            let column = self.template.windows_of_size(best.setting.window.size());
+            self.measure(evaluator, &column.into_iter().collect(), 1)?;
             while self.test_headroom(evaluator, &self.leaders())? {}
         }
         let best = self.best().map(|best| best.setting);
@@ -159,8 +172,10 @@ impl Search {
             while self.test_headroom(evaluator, &self.leaders())? {}
             let next = if evaluator.is_live() {
                 self.refinements(self.leaders(), LIVE_RESOLUTION)
-            } else {
+            } else if self.is_fast() {
                 self.refinements(&self.leaders() | &self.near_misses(), SIM_RESOLUTION)
+            } else {
+                self.refinements(self.leaders(), IN_FLIGHT_RESOLUTION)
             };
             if next.is_empty() {
                 return Ok(());
@@ -227,8 +242,9 @@ impl Search {
         evaluator: &mut Evaluator<'_>,
     ) -> Result<Option<Setting>, StudyError> {
         loop {
-            let ranking =
-                self.rank(|one| one.setting.outstanding_acks == 2 && !one.setting.per_group);
+            let ranking = self.rank(|one| {
+                one.setting.window.outstanding_acks() == Some(2) && !one.setting.per_group
+            });
             let Some(leader) = ranking.accepted().next() else {
                 return Ok(None);
             };
@@ -250,10 +266,11 @@ impl Search {
             .accepted()
             .next()
             .map_or(f64::INFINITY, |best| best.p99() * CONTENDER_FACTOR);
-        let leaders = OUTSTANDING_ACKS.iter().filter_map(|acks| {
+        let kinds = self.template.windows_of_size(1);
+        let leaders = kinds.iter().filter_map(|kind| {
             let mut order = ranking.order.iter().copied();
             order.find(|one| {
-                one.setting.outstanding_acks == *acks && one.summary.status < Status::Failed
+                one.setting.window.is_like(kind.window) && one.summary.status < Status::Failed
             })
         });
         let fastest = ranking.fastest().filter(|_| !self.is_open_loop());
@@ -283,21 +300,21 @@ impl Search {
 
     /// The midpoints between each leader and its measured neighbours.
     fn refinements(&self, leaders: BTreeSet<Setting>, resolution: f64) -> BTreeSet<Setting> {
-        let highest = self.flows.last().copied().unwrap_or(1);
+        let highest = self.sizes.last().copied().unwrap_or(1);
         let mut next = BTreeSet::new();
         for leader in leaders {
-            let at = |flow| self.template.with_window(flow, leader.outstanding_acks);
-            let measured = |flow: &u16| self.candidates.contains_key(&at(*flow));
-            let flow = leader.flow.min(highest);
-            let below = (1..flow).rev().find(measured).map(|low| (low, flow));
-            let above = (flow..=highest)
+            let at = |size| self.template.with_window(leader.window.with_size(size));
+            let measured = |size: &u16| self.candidates.contains_key(&at(*size));
+            let size = leader.window.size().min(highest);
+            let below = (1..size).rev().find(measured).map(|low| (low, size));
+            let above = (size..=highest)
                 .skip(1)
                 .find(measured)
-                .map(|high| (flow, high));
+                .map(|high| (size, high));
             let gaps = below.into_iter().chain(above);
             let midpoints =
                 gaps.filter_map(|(low, high)| bisect::flow_between(low, high, resolution));
-            next.extend(midpoints.filter(|flow| !measured(flow)).map(at));
+            next.extend(midpoints.filter(|size| !measured(size)).map(at));
         }
         next
     }
@@ -484,7 +501,7 @@ impl Search {
             candidate.saturation = Some(rate);
             candidate.peak_per_second = Some(candidate.peak().max(rate));
             // A client that stalls with a full window will stall in the first burst.
-            if sample.status >= Status::Stall {
+            if sample.status >= Status::Stall || could_overflow(candidate.setting, &sample) {
                 candidate.rule_out(sample.status, sample.problem, sample.cause);
             }
         })
@@ -509,6 +526,10 @@ impl Search {
         evaluator.run(runs.len(), trial, |index, mut sample| {
             sample.nodes = Vec::new();
             let setting = runs[index].0;
+            if could_overflow(setting, &sample) && sample.status <= Status::Failed {
+                sample.status = Status::Failed;
+                sample.problem = Some(OVERFLOW.to_owned());
+            }
             record(
                 self.candidates
                     .entry(setting)
@@ -517,4 +538,10 @@ impl Search {
             );
         })
     }
+}
+
+/// Whether an async window lets a burst overflow the ingest queue, even if this run was too short to show it.
+fn could_overflow(setting: Setting, sample: &Sample) -> bool {
+    let mut warnings = sample.warnings.iter();
+    !setting.window.is_fast() && warnings.any(|code| code == Warning::WINDOW_EXCEEDS_QUEUE)
 }

@@ -8,7 +8,19 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{ClientKind, Config, Publishers, Spec};
 
+use super::window::Window;
 use crate::workload;
+
+const FAST_DEFAULT: Window = Window::Fast {
+    flow: 100,
+    outstanding_acks: 2,
+};
+/// `defaultAsyncPubAckInflight` of nats.go.
+const ASYNC_DEFAULT: Window = Window::Async { in_flight: 4_000 };
+/// The first windows that are tried for async publishers.
+const IN_FLIGHT_SIZES: [u16; 8] = [1, 4, 16, 64, 256, 1_024, 4_096, 16_384];
+/// What the ingest queue counts for a message besides its payload, with room for a subject, a reply subject and an ID.
+const QUEUED_OVERHEAD_BYTES: f64 = 256.0;
 
 /// ADR-50, "Flow Control", allows no other values.
 pub(super) const OUTSTANDING_ACKS: [u8; 3] = [1, 2, 3];
@@ -27,13 +39,11 @@ pub(crate) const ACK_TIMEOUTS: [Time; 3] = [
 ];
 pub(crate) const PING_INTERVALS: [Time; 2] = [Time::from_millis(250), Time::from_secs(1)];
 
-/// The settings of a fast-ingest publisher.
+/// The settings of a publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub(crate) struct Setting {
-    /// The requested messages per flow ack.
-    pub(crate) flow: u16,
-    /// The outstanding flow acks at which the publisher waits.
-    pub(crate) outstanding_acks: u8,
+    #[serde(flatten)]
+    pub(crate) window: Window,
     /// The longest wait for an ack.
     pub(super) ack_timeout: Span,
     /// The time between pings. Null stands for a third of the ack timeout.
@@ -43,50 +53,85 @@ pub(crate) struct Setting {
     pub(crate) per_group: bool,
 }
 
+/// Whether `tune` varies the group. It leaves async and sync groups as they are if there is one with fast ingest.
+fn is_tunable(config: &Config, group: &Publishers) -> bool {
+    let mut groups = config.publishers.iter();
+    if groups.any(|group| group.client.is_fast_ingest()) {
+        group.client.is_fast_ingest()
+    } else {
+        group.client.is_plain()
+    }
+}
+
 fn tunable(config: &Config) -> impl Iterator<Item = &Publishers> {
-    config
-        .publishers
-        .iter()
-        .filter(|group| group.client.is_fast_ingest())
+    let groups = config.publishers.iter();
+    groups.filter(|group| is_tunable(config, group))
 }
 
 impl Setting {
-    /// What the scenario says, if it has a fast-ingest publisher.
+    /// What the scenario says, if it has a publisher with a window.
     pub(crate) fn current(config: &Config) -> Option<Self> {
-        let mut groups = tunable(config).map(|group| Self {
-            flow: group.flow,
-            outstanding_acks: group.outstanding_acks,
-            ack_timeout: group.ack_timeout,
-            ping_interval: group.ping_interval,
-            per_group: false,
+        let settings = tunable(config).filter_map(|group| {
+            Some(Self {
+                window: Window::of(group)?,
+                ack_timeout: group.ack_timeout,
+                ping_interval: group.ping_interval,
+                per_group: false,
+            })
         });
-        let first = groups.next()?;
+        let settings: Vec<Self> = settings.collect();
+        let first = *settings.first()?;
+        // If any group has more outstanding acks than ADR-50 allows, the whole setting must not be advised.
+        let mut windows = settings.iter().map(|setting| setting.window);
+        let excessive =
+            windows.find(|window| window.outstanding_acks() > Some(MAX_OUTSTANDING_ACKS));
         Some(Self {
-            per_group: groups.any(|other| other != first),
-            outstanding_acks: tunable(config)
-                .map(|group| group.outstanding_acks)
-                .find(|acks| *acks > MAX_OUTSTANDING_ACKS)
-                .unwrap_or(first.outstanding_acks),
+            window: excessive.map_or(first.window, |window| window.with_size(first.window.size())),
+            per_group: settings.iter().any(|other| *other != first),
             ..first
         })
     }
 
-    pub(super) const fn with_window(self, flow: u16, outstanding_acks: u8) -> Self {
+    pub(super) const fn with_window(self, window: Window) -> Self {
         Self {
-            flow,
-            outstanding_acks,
+            window,
             per_group: false,
             ..self
         }
     }
 
+    /// The windows of one size that a search tries for this kind of client.
+    pub(super) fn windows_of_size(self, size: u16) -> Vec<Self> {
+        let fast = |outstanding_acks| Window::Fast {
+            flow: size,
+            outstanding_acks,
+        };
+        let windows = if self.window.is_fast() {
+            OUTSTANDING_ACKS.map(fast).to_vec()
+        } else {
+            vec![Window::Async { in_flight: size }]
+        };
+        windows
+            .into_iter()
+            .map(|window| self.with_window(window))
+            .collect()
+    }
+
+    /// This setting with the window that most clients of its kind default to.
+    pub(super) const fn client_default(self) -> Self {
+        self.with_window(if self.window.is_fast() {
+            FAST_DEFAULT
+        } else {
+            ASYNC_DEFAULT
+        })
+    }
+
     pub(super) fn has_window_of(self, other: Self) -> bool {
-        (self.flow, self.outstanding_acks, self.per_group)
-            == (other.flow, other.outstanding_acks, other.per_group)
+        (self.window, self.per_group) == (other.window, other.per_group)
     }
 
     pub(super) fn has_timers_of(self, other: Self) -> bool {
-        self == other.with_window(self.flow, self.outstanding_acks)
+        self == other.with_window(self.window)
     }
 
     /// Timers that outlast an election and notice its end quickly.
@@ -119,13 +164,12 @@ impl Setting {
             .collect()
     }
 
-    pub(super) fn apply(self, scenario: &Spec) -> Spec {
-        let mut scenario = scenario.clone();
-        let tunes_timers = workload::has_disruptions(&scenario.config);
+    pub(super) fn apply(self, original: &Spec) -> Spec {
+        let mut scenario = original.clone();
+        let tunes_timers = self.window.is_fast() && workload::has_disruptions(&original.config);
         let groups = scenario.config.publishers.iter_mut();
-        for group in groups.filter(|group| group.client.is_fast_ingest() && !self.per_group) {
-            group.flow = self.flow;
-            group.outstanding_acks = self.outstanding_acks;
+        for group in groups.filter(|group| is_tunable(&original.config, group) && !self.per_group) {
+            self.window.apply(group);
             if tunes_timers {
                 group.ack_timeout = self.ack_timeout;
                 group.ping_interval = self
@@ -142,7 +186,7 @@ impl fmt::Display for Setting {
         if self.per_group {
             f.write_str("per group")
         } else {
-            write!(f, "{}/{}", self.flow, self.outstanding_acks)
+            self.window.fmt(f)
         }
     }
 }
@@ -165,12 +209,13 @@ pub(crate) struct FlowBudget {
 }
 
 impl FlowBudget {
-    /// `None` if an expression chooses the flow.
+    /// `None` if an expression chooses the flow, or no publisher uses fast ingest.
     pub(crate) fn of(config: &Config) -> Option<Self> {
+        let is_fast = tunable(config).all(|group| group.client.is_fast_ingest());
         let total = config.server.clone().unwrap_or_default().flow_total;
         let publishers =
             (tunable(config).map(|group| group.count).sum::<u32>() / config.stream.count).max(1);
-        (!config.has_flow_expression()).then(|| Self {
+        (is_fast && !config.has_flow_expression()).then(|| Self {
             total,
             publishers,
             share: (u32::from(total) / publishers).max(1) as u16,
@@ -181,6 +226,25 @@ impl FlowBudget {
     pub(super) fn widest_window(self) -> u64 {
         u64::from(self.publishers.max(self.total.into())) * u64::from(MAX_OUTSTANDING_ACKS)
     }
+}
+
+/// The largest `in_flight` with which the windows of all publishers fit into their stream's ingest queue.
+pub(super) fn largest_safe_in_flight(config: &Config) -> u16 {
+    let server = config.server.clone().unwrap_or_default();
+    let per_stream = |group: &Publishers| f64::from(group.count.div_ceil(config.stream.count));
+    let bytes = |group: &Publishers| workload::mean_payload(group) + QUEUED_OVERHEAD_BYTES;
+    let publishers: f64 = tunable(config).map(per_stream).sum();
+    let bytes_of_one_each: f64 = tunable(config).map(|it| per_stream(it) * bytes(it)).sum();
+    let by_count = f64::from(server.ingest_messages) / publishers;
+    let by_size = server.ingest_bytes.0 as f64 / bytes_of_one_each;
+    (by_count.min(by_size) as u16).max(1)
+}
+
+/// The values of `in_flight` of the first, coarse pass. None could overflow the ingest queue.
+pub(super) fn coarse_in_flight(config: &Config) -> Vec<u16> {
+    let largest = largest_safe_in_flight(config);
+    let smaller = IN_FLIGHT_SIZES.into_iter().filter(|size| *size < largest);
+    smaller.chain([largest]).collect()
 }
 
 /// The flows of the first, coarse pass. None is higher than the server would grant.

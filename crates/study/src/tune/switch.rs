@@ -1,0 +1,271 @@
+//! What async or sync publishers would gain or lose by switching to fast ingest.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use tidegate_report::chart::{Chart, Plot, Scale, Unit};
+use tidegate_report::text::{count, percent};
+use tidegate_scenario::{ClientKind, Spec};
+
+use super::limits::Limits;
+use super::ranking::Candidate;
+use super::search::Search;
+use super::setting::Setting;
+use super::{Margin, Review, prepare};
+use crate::document::{Table, change, nanoseconds, or_dash, rate};
+use crate::estimate::Estimate;
+use crate::header::Header;
+use crate::sample::Status;
+use crate::{Evaluator, StudyError};
+
+/// A peak throughput is uncertain by about this much, so a smaller difference is no reason to switch.
+const NOTABLE_CHANGE: f64 = 0.1;
+
+/// The best fast-ingest setting for the load of async or sync publishers, and how the two compare.
+#[derive(Default, Serialize, JsonSchema)]
+pub(super) struct Switch {
+    /// The best fast-ingest setting that holds on fresh seeds. Null if there is none.
+    pub(super) recommended: Option<Candidate>,
+    /// Up to where it holds. Null for a closed loop.
+    pub(super) limits: Option<Limits>,
+    /// Why there is no such setting.
+    problem: Option<String>,
+    /// The figures with the recommended window of the present client. Null if none is recommended.
+    before: Option<Figures>,
+    /// The figures with the recommended fast-ingest setting.
+    after: Option<Figures>,
+    /// Whether both sides were simulated, although the recommendation comes from real servers.
+    #[serde(skip)]
+    pub(super) is_prediction: bool,
+}
+
+/// What is compared between the two ways of publishing.
+#[derive(Clone, Copy, Serialize, JsonSchema)]
+#[schemars(rename = "SwitchFigures")]
+struct Figures {
+    /// The highest throughput with any window that works, when the publishers send as fast as acks allow.
+    highest_throughput_per_second: f64,
+    /// The 99th percentile of the latency, without faults if an outage would set it.
+    p99_ns: Option<f64>,
+    /// The CPU time of all servers per message. Null if it was not measured.
+    server_cpu_ns_per_message: Option<f64>,
+    /// The messages whose fate their publishers do not learn when the leader is killed. Null if no leader changed.
+    in_doubt_per_leader_change: Option<f64>,
+}
+
+/// One row of the comparison.
+struct Metric {
+    name: &'static str,
+    value: fn(&Figures) -> Option<f64>,
+    show: fn(f64) -> String,
+    higher_is_better: bool,
+}
+
+const METRICS: [Metric; 4] = [
+    Metric {
+        name: "highest throughput",
+        value: |figures| Some(figures.highest_throughput_per_second),
+        show: rate,
+        higher_is_better: true,
+    },
+    Metric {
+        name: "p99",
+        value: |figures| figures.p99_ns,
+        show: nanoseconds,
+        higher_is_better: false,
+    },
+    Metric {
+        name: "server CPU per message",
+        value: |figures| figures.server_cpu_ns_per_message,
+        show: nanoseconds,
+        higher_is_better: false,
+    },
+    Metric {
+        name: "messages in doubt",
+        value: |figures| figures.in_doubt_per_leader_change,
+        show: |messages| count(messages as u64),
+        higher_is_better: false,
+    },
+];
+
+impl Figures {
+    fn of(search: &Search, setting: Setting) -> Self {
+        let best = &search.candidates[&setting];
+        let working = search.candidates.values();
+        let working = working.filter(|one| one.summary.status < Status::Failed);
+        let cpu = Estimate::of(best.samples.iter().map(|sample| sample.servers_cpu_ns));
+        Self {
+            highest_throughput_per_second: working.map(Candidate::peak).fold(0.0, f64::max),
+            p99_ns: Some(best.p99()).filter(|p99| p99.is_finite()),
+            server_cpu_ns_per_message: cpu.map(|cpu| cpu.mean),
+            in_doubt_per_leader_change: best.in_doubt_per_leader_change,
+        }
+    }
+}
+
+impl Switch {
+    /// Tunes fast ingest for the load of `present`, in which the setting `best` is recommended.
+    pub(super) fn measure(
+        evaluator: &mut Evaluator<'_>,
+        present: &Search,
+        best: Option<Setting>,
+        margin: Option<Margin>,
+    ) -> Result<Self, StudyError> {
+        let before = best.map(|best| Figures::of(present, best));
+        let without_setting = |problem: String| Self {
+            problem: Some(problem),
+            before,
+            ..Self::default()
+        };
+        let (search, review) = match tune_fast_ingest(evaluator, margin) {
+            Ok(found) => found,
+            // An existing stream or an older server may not take fast batches.
+            Err(StudyError::Usage(why)) => return Ok(without_setting(why)),
+            Err(StudyError::Input(error)) => return Ok(without_setting(error.message)),
+            Err(error) => return Err(error),
+        };
+        let Some(setting) = review.confirmed else {
+            return Ok(without_setting(why_none(&search)));
+        };
+        Ok(Self {
+            recommended: Some(search.candidates[&setting].clone()),
+            limits: review.limits,
+            before,
+            after: Some(Figures::of(&search, setting)),
+            ..Self::default()
+        })
+    }
+
+    /// The answer to "should I switch?". `setting` describes the recommended fast-ingest setting.
+    pub(super) fn verdict(&self, setting: Option<&str>) -> String {
+        let Some(setting) = setting else {
+            let problem = self.problem.as_deref().unwrap_or_default();
+            return format!("Fast ingest is no alternative here: {problem}.");
+        };
+        let subject = if self.is_prediction {
+            format!("In the simulator, fast ingest with {setting}")
+        } else {
+            format!("Fast ingest with {setting}")
+        };
+        if self.before.is_none() {
+            return format!("{subject} meets the objective.");
+        }
+        let (mut gains, mut costs) = (Vec::new(), Vec::new());
+        for metric in &METRICS {
+            let Some(ratio) = self
+                .ratio(metric)
+                .filter(|it| (it - 1.0).abs() >= NOTABLE_CHANGE)
+            else {
+                continue;
+            };
+            let verb = if ratio > 1.0 { "raise" } else { "lower" };
+            let effect = format!(
+                "{verb} the {} by {}",
+                metric.name,
+                whole_percent(ratio - 1.0)
+            );
+            if (ratio > 1.0) == metric.higher_is_better {
+                gains.push(effect);
+            } else {
+                costs.push(effect);
+            }
+        }
+        match (gains.join(" and "), costs.join(" and ")) {
+            (gains, costs) if gains.is_empty() && costs.is_empty() => format!(
+                "{subject} would change no figure by more than {}, so there is little reason to switch.",
+                percent(NOTABLE_CHANGE)
+            ),
+            (gains, costs) if gains.is_empty() => {
+                format!("{subject} would {costs}, and gain nothing.")
+            }
+            (gains, costs) if costs.is_empty() => format!("{subject} would {gains}."),
+            (gains, costs) => format!("{subject} would {gains}, but {costs}."),
+        }
+    }
+
+    /// The figure with fast ingest over that without.
+    fn ratio(&self, metric: &Metric) -> Option<f64> {
+        let before = (metric.value)(self.before.as_ref()?).filter(|before| *before > 0.0)?;
+        Some((metric.value)(self.after.as_ref()?)? / before)
+    }
+
+    pub(super) fn table(&self) -> Option<Table> {
+        let sides = [self.before?, self.after?];
+        let rows = METRICS.iter().map(|metric| {
+            let [before, after] = sides.map(|side| or_dash((metric.value)(&side), metric.show));
+            let change = or_dash(self.ratio(metric), |ratio| change(ratio - 1.0));
+            vec![metric.name.to_owned(), before, after, change]
+        });
+        let headings = ["", "without batches", "fast ingest", "change"];
+        Some(Table::new("Switching to fast ingest", &headings, rows))
+    }
+
+    pub(super) fn chart(&self, header: &Header) -> Option<Chart> {
+        let measured = METRICS
+            .iter()
+            .filter_map(|metric| Some((metric.name, self.ratio(metric)?)));
+        let (names, ratios): (Vec<&str>, Vec<f64>) = measured.unzip();
+        if names.is_empty() {
+            return None;
+        }
+        let mut plot = Plot::new(
+            header.caption("switch", "Fast ingest against publishing without batches"),
+            Scale::categories("", names.iter().map(|&name| name.to_owned()).collect()),
+            Scale::linear("share of the figure without batches", Unit::Fraction),
+        );
+        plot.grouped_bars(&[
+            ("without batches", vec![Some(1.0); names.len()]),
+            ("fast ingest", ratios.into_iter().map(Some).collect()),
+        ]);
+        Some(plot.chart())
+    }
+}
+
+fn whole_percent(change: f64) -> String {
+    format!("{:.0} %", 100.0 * change.abs())
+}
+
+fn tune_fast_ingest(
+    evaluator: &mut Evaluator<'_>,
+    margin: Option<Margin>,
+) -> Result<(Search, Review), StudyError> {
+    let scenario = with_fast_ingest(evaluator.scenario);
+    evaluator.check(&scenario)?;
+    let mut search = prepare(evaluator, &scenario, margin)?;
+    evaluator.runner.revise(super::forecast(&search).runs);
+    search.run(evaluator)?;
+    let mut review = Review::default();
+    review.confirm_best(evaluator, &mut search)?;
+    if let Some(best) = review.confirmed {
+        search.measure_loss(evaluator, best)?;
+    }
+    Ok((search, review))
+}
+
+/// The same load from fast-ingest publishers that carry on after a leader change, as async ones do.
+fn with_fast_ingest(scenario: &Spec) -> Spec {
+    let mut fast = scenario.clone();
+    fast.config.stream.allow_batched = true;
+    let groups = fast.config.publishers.iter_mut();
+    for group in groups.filter(|group| group.client.is_plain()) {
+        group.client = ClientKind::Core;
+        group.retry_no_responders = Some(true);
+        (group.in_flight, group.in_flight_mode, group.stall_wait) = (None, None, None);
+        (group.retry_attempts, group.retry_wait) = (None, None);
+    }
+    fast
+}
+
+fn why_none(search: &Search) -> String {
+    let ranking = search.ranking();
+    let closest = ranking.order.first();
+    let problem = closest.and_then(|one| Some((one.setting, one.summary.problem.as_deref()?)));
+    match problem {
+        Some((setting, problem)) => {
+            format!(
+                "with its closest setting, {}, {problem}",
+                setting.window.keys()
+            )
+        }
+        None => "none of its settings holds with some headroom".to_owned(),
+    }
+}
