@@ -56,5 +56,6 @@ mod signals;
 mod sim;
 mod study;
 mod subjects;
+mod switch;
 mod unattended;
 mod usage;

@@ -6,8 +6,10 @@
 mod common;
 
 mod clauses;
+mod examples;
 mod facade;
 mod known;
+mod links;
 mod page;
 mod pages;
 #[path = "../released/8512c1e/api.rs"]
@@ -24,5 +26,4 @@ mod released_types_0_1_1;
 #[path = "../released/c8044f4/types.rs"]
 #[rustfmt::skip]
 mod released_types_0_1_2;
-mod schema;
 mod server_tests;

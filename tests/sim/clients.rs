@@ -177,11 +177,3 @@ fn invalid_knobs_and_causes_are_rejected() {
         assert!(error.to_string().contains(expected), "{error}");
     }
 }
-
-#[test]
-fn every_cause_is_documented() {
-    let page = common::tree::read("docs/causes.md");
-    for (id, _) in cause::ALL {
-        assert!(page.contains(&format!("| `{id}` |")), "{id}");
-    }
-}

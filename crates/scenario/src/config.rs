@@ -21,25 +21,25 @@ pub const SOAK_FROM: Time = Time::from_secs(600);
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Settings")]
 pub struct Config {
-    /// Format version, 1 or 2. Format 1 keeps the defaults and the simulated behaviour of 0.1.0.
+    /// The format version. Format 1 has other defaults, and keeps the simulated behaviour of 0.1.0.
     #[schemars(range(min = 1, max = 2))]
     #[serde(default = "latest_format")]
     pub format: u32,
-    /// Optional one-line description.
+    /// One line that is shown in the output.
     #[serde(default)]
     #[schemars(length(min = 0, max = 200))]
     pub about: String,
-    /// Random seed, unless the command line gives one.
+    /// Seeds all randomness in the run. `--seed` overrides it.
     #[serde(default = "one")]
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub seed: u64,
-    /// Maximum run time, up to 744h; publishers still running are interrupted. In format 2 the
-    /// default grows to cover `stop` or a replay file.
+    /// The longest duration, in simulated or wall time. Batches that are still open then are reported as interrupted.
+    /// Default: `"10m"`, or as much more as the load needs.
     #[serde(default = "time_limit")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "744h"))]
     pub time_limit: Span,
-    /// Initial period excluded from measurements; must be shorter than `time_limit`. `"auto"`
-    /// detects the start of the steady state.
+    /// The initial period that latencies and rates exclude, and totals include. It must end before `time_limit`.
+    /// `"auto"` detects when the run becomes steady.
     #[serde(default)]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
     pub warm_up: WarmUp,
@@ -68,8 +68,8 @@ pub struct Config {
     /// Simulated hosts and CPU costs; scenarios only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<CpuSettings>,
-    /// The source of the simulator's default costs: a file from `tidegate calibrate`, `"reference"` (the default from
-    /// format 2) or `"none"`. Live runs ignore it.
+    /// The simulator's timing: a file from `tidegate calibrate`, relative to the scenario, or `"reference"` or
+    /// `"none"`. Live runs ignore it. Default: `"reference"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 4096))]
     pub calibration: Option<String>,
@@ -187,54 +187,53 @@ impl WarmUp {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Expect {
-    /// The verdict.
+    /// Expected verdict.
     pub verdict: ExpectedVerdict,
-    /// Messages stored.
+    /// Exact number of messages stored. Default: not checked.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub stored: Option<u64>,
-    /// Messages published and not stored.
+    /// Exact number published but not stored. Default: not checked.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub lost: Option<u64>,
-    /// Gaps seen by publishers.
+    /// Exact number of gaps seen by publishers. Default: not checked.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub gaps: Option<u64>,
-    /// Minimum number of gaps.
+    /// Minimum gaps. Default: not checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub gaps_min: Option<u64>,
-    /// Maximum number of gaps.
+    /// Maximum gaps. Default: not checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub gaps_max: Option<u64>,
-    /// Publishers that stalled.
+    /// Stalled publishers. Above 0, the verdict cannot be `"pass"`. Default: not checked.
     #[schemars(range(min = 0, max = 100_000))]
     pub stalls: Option<u64>,
-    /// Minimum number of pings.
+    /// Minimum pings. Default: not checked.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub pings_min: Option<u64>,
-    /// Maximum number of pings.
+    /// Maximum pings. Default: not checked.
     #[schemars(range(min = 0, max = 9_223_372_036_854_775_807_u64))]
     pub pings_max: Option<u64>,
-    /// Maximum latency of every probe request, including during warm-up. Requests may fail only
-    /// with a code listed in `errors`.
+    /// Deadline for every probe request scheduled after the warm-up. Error replies must be listed in `errors`. Requires
+    /// `[[probes]]`. Default: not checked.
     #[schemars(extend("x-minimum" = "1us", "x-maximum" = "1h"))]
     pub api_latency: Option<Span>,
-    /// Error codes that publishers and probes may receive. Any other publisher error makes the
-    /// verdict `failed`.
+    /// The errors that publishers and probes may get: JetStream error codes, 429 or 503.
     #[schemars(length(min = 0, max = 100))]
     pub errors: Vec<u16>,
-    /// Judges that must report a violation. Requires `verdict = "violation"`.
+    /// The judges that must report a violation. Requires `verdict = "violation"`.
     #[schemars(length(min = 0, max = 100))]
     pub judges: Vec<String>,
-    /// Causes that a stall or violation must have. Requires one of those verdicts.
+    /// Causes that must each explain a stall or a violation. Requires one of those verdicts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 0, max = 100))]
     pub causes: Vec<String>,
-    /// Service level objectives that the run must meet, such as `"p99<50ms,loss=0"`.
+    /// Objectives that must all be met, such as `"p99<50ms"`, in one string or a list.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1000))]
     pub slo: Option<String>,
-    /// Codes of warnings that are expected, and so do not fail the run.
+    /// The codes of warnings to permit. They need not occur.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 0, max = 100))]
     pub warnings: Vec<String>,

@@ -15,51 +15,57 @@ pub struct Warning {
 }
 
 impl Warning {
-    /// Open-loop publishers ended with a significant backlog.
+    /// An open loop ended behind schedule.
     pub const LOAD_NOT_CARRIED: &str = "load-not-carried";
     /// Consumers did not keep up with the publishers.
     pub const CONSUMERS_BEHIND: &str = "consumers-behind";
-    /// Acknowledged messages are not in the stream.
+    /// Acknowledged messages are not stored. After a power loss, the count is a lower bound.
     pub const ACKNOWLEDGED_LOSS: &str = "acknowledged-loss";
-    /// Other published messages are not in the stream.
+    /// Messages that were not acknowledged were lost, including reported gaps and fire-and-forget publishes.
     pub const UNACKNOWLEDGED_LOSS: &str = "unacknowledged-loss";
-    /// A fault never fired, or fired after the load had ended.
+    /// A fault never fired, stepped down a single replica, or fired after the last batch in a run without probes or
+    /// loss.
     pub const FAULT_WITHOUT_EFFECT: &str = "fault-without-effect";
-    /// The measurement window contains no samples.
+    /// The measurement window has no publishes, acks or probes to measure. The summary of a stall or violation omits
+    /// it.
     pub const NOTHING_MEASURED: &str = "nothing-measured";
-    /// A default ended the load before the end of its schedule.
+    /// A message limit ended a group before its `stop`, the end of its replay file or its last rate change.
     pub const LOAD_CUT_SHORT: &str = "load-cut-short";
-    /// The load generator was CPU-bound or starved of CPU.
+    /// The load generator limited the run.
     pub const GENERATOR_SATURATED: &str = "generator-saturated";
-    /// A worker or generator thread was lost or stopped during the load.
+    /// A worker was lost or stopped. The result is partial, and has no offered rate or fairness.
     pub const GENERATOR_LOST: &str = "generator-lost";
-    /// Publishers may have more in flight than the ingest queue holds.
+    /// The publishers' windows, or their atomic batches, exceed the ingest queue. Open loops count only after error
+    /// 429, 10167 or 10176. Live runs assume server defaults unless `[server]` is set.
     pub const WINDOW_EXCEEDS_QUEUE: &str = "window-exceeds-queue";
-    /// A stream's ingest queue overflowed, and the scenario does not expect that error.
+    /// The ingest queue overflowed, and `expect.errors` does not list that error. The message gives a window and a
+    /// queue size that avoid it.
     pub const INGEST_QUEUE_FULL: &str = "ingest-queue-full";
-    /// Asynchronous publish calls found their window full for the whole stall wait.
+    /// Async publish calls waited for the whole `stall_wait`, and would have failed in nats.go.
     pub const PUBLISH_STALLED: &str = "publish-stalled";
     /// A simulation is outside the range that its calibration file measured.
     pub const EXTRAPOLATED: &str = "extrapolated";
-    /// A simulated server stored more messages per second than a real one has been measured to.
+    /// A simulated server stored more messages per second than measurements support.
     pub const BEYOND_EVIDENCE: &str = "beyond-evidence";
-    /// A simulated publisher thread was CPU-bound.
+    /// A simulated publisher thread was busy at least 90 % of the time, so the result may show the client's limit.
     pub const PUBLISHER_SATURATED: &str = "publisher-saturated";
-    /// The run ignored a setting, or could not model it.
+    /// A key had no effect, the simulator cannot model it, or a setting of a copied stream was left out.
     pub const SETTING_IGNORED: &str = "setting-ignored";
-    /// The publishers of a group all send at the same instants.
+    /// Ten or more publishers send at the same instants; see `spread`.
     pub const SYNCHRONIZED_PUBLISHERS: &str = "synchronized-publishers";
-    /// A stream compresses payloads that are far more repetitive than real data.
+    /// A live stream compresses the default payloads, which repeat; see `random_share`.
     pub const COMPRESSIBLE_PAYLOADS: &str = "compressible-payloads";
-    /// A simulated node wrote more than its disk sustains, and its page cache absorbed the difference.
+    /// A simulated node wrote more than its disk sustains, so the rate cannot last. The message gives the time until
+    /// the page cache is full.
     pub const DISK_BEHIND: &str = "disk-behind";
-    /// A simulated replica did not keep up with the quorum.
+    /// In a simulation without faults, a replica lacks over 5 % of its stream's messages when the publishers stop.
     pub const REPLICA_BEHIND: &str = "replica-behind";
-    /// A live run could not establish whether its messages were stored.
+    /// A live run could not verify some messages. They were purged or deleted unread, expired while reads failed,
+    /// bypassed the run's consumers, all had another subject, or arrived too late to be matched.
     pub const NOT_VERIFIED: &str = "not-verified";
-    /// A soak test's stream removed messages at a limit before they were read.
+    /// A soak test's stream removed messages at a limit before they were read, so they were only counted.
     pub const EXPIRED_UNREAD: &str = "expired-unread";
-    /// A plan's node type has a disk or a sustained bandwidth that its catalogue does not state.
+    /// The catalogue does not state the disk or the sustained bandwidth of a plan's node type.
     pub const ASSUMED_HARDWARE: &str = "assumed-hardware";
 
     pub(crate) const CODES: &[&str] = &[

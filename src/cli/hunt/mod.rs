@@ -208,7 +208,7 @@ fn check_causes(causes: &[String], known: &[String]) -> Result<(), Failure> {
     };
     let advice = match nearest(unknown, known.iter().map(String::as_str)) {
         Some(name) => format!("did you mean {name}?"),
-        None => "write a cause from docs/causes.md, or violation, stall, failed, panic or error"
+        None => "write a cause from docs/reference/causes.md, or violation, stall, failed, panic or error"
             .to_owned(),
     };
     Err(Failure::Usage(format!(

@@ -39,6 +39,7 @@ const TUNE_HELP: &str = "\
 Examples:
   tidegate tune --publishers 40 --rtt 8ms
   tidegate tune --publishers 4 --rate 20k --rtt 2ms --slo 'p99<10ms'
+  tidegate tune --client async --publishers 4 --rate 20k --rtt 2ms
   tidegate tune --publishers 4 --local 3
   tidegate tune --publishers 4 --local 3 --confirm
   tidegate tune bulk.toml sensors.toml --vary rtt=1ms,20ms
@@ -51,8 +52,11 @@ with a warning. Without a rate, it has the lowest ack latency p99 within 5 % of 
 throughput. If the scenario has faults, the ack timeout and ping interval are tuned too. A setting
 that stalls is never recommended.
 
-With several files, --vary or --suite, one setting is chosen for all workloads: the one that fails
-to carry the fewest, and then has the lowest p95 regret. Regret is how many times worse it is than
+For async and sync publishers it recommends in_flight, and then says what the best fast-ingest
+setting would change for the same load.
+
+With several files, --vary or --suite, one setting is chosen for all workloads: the one that carries
+the most of them, and then has the lowest p95 regret. Regret is how many times worse it is than
 a workload's own best setting. With --policy, or --vary on a key of [policy], server flow policies
 are ranked instead. These studies are simulated.
 

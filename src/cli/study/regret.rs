@@ -19,7 +19,7 @@ const HEADING: &str = "Many workloads";
 #[derive(Args, Debug)]
 pub(super) struct ManyArguments {
     /// More scenario files, for one setting that suits them all
-    #[arg(index = 2, value_name = "MORE", value_hint = ValueHint::FilePath)]
+    #[arg(index = 2, help_heading = None::<&str>, value_name = "MORE", value_hint = ValueHint::FilePath)]
     others: Vec<PathBuf>,
     /// Built-in workloads: standard, or its halves standard-search and standard-holdout
     #[arg(long, value_name = "NAME", help_heading = HEADING)]

@@ -129,15 +129,3 @@ fn open_batch_is_healthy_only_while_it_advances() {
     );
     assert_eq!(report(&unanswered)["verdict"], "inconclusive");
 }
-
-#[test]
-fn every_incident_is_documented() {
-    let page = std::fs::read_to_string(folder().join("../../docs/causes.md")).unwrap();
-    for description in cause::ALL {
-        assert!(
-            page.contains(&format!("| `{}` |", description.id)),
-            "{}",
-            description.id
-        );
-    }
-}

@@ -107,7 +107,7 @@ pub(crate) fn check_causes(expect: &Expect, path: &KeyPath) -> Checked {
         let closest = known().min_by_key(|id| strsim::levenshtein(id, &shown(cause)));
         if let Some(closest) = closest.filter(|id| id != cause) {
             let message = format!(
-                "\"{}\" is not a cause; the closest is \"{closest}\", and docs/causes.md lists them all",
+                "\"{}\" is not a cause; the closest is \"{closest}\", and docs/reference/causes.md lists them all",
                 shown(cause)
             );
             return refuse(path.index(index), message);

@@ -23,14 +23,13 @@ pub enum Arrival {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RateChange {
-    /// When the rate is reached, relative to the publisher's start. Must be after the previous
-    /// entry.
+    /// When the rate is reached, relative to the publisher's start. The times must ascend.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
     pub at: Span,
-    /// Messages per second per publisher, with a resolution of 0.001. May be 0.
+    /// Messages per second and publisher, with a resolution of 0.001.
     #[schemars(range(min = 0, max = 10_000_000))]
     pub per_second: f64,
-    /// Ramp linearly from the previous entry instead of stepping.
+    /// Interpolate linearly from the previous change, or from 0 at the start.
     #[serde(default)]
     pub ramp: bool,
 }
@@ -50,24 +49,26 @@ pub enum Timestamps {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TimestampsFile {
-    /// Path, relative to the scenario file.
+    /// Absolute path, or relative to the scenario file.
     #[schemars(length(min = 1, max = 1000))]
     pub file: String,
-    /// Unit of plain numbers. A column name such as `time_ms` takes precedence over the default,
-    /// `"s"`.
+    /// The unit of plain numbers. A column name such as `time_ms` takes precedence over `"s"`.
     #[serde(default)]
     pub unit: MomentUnit,
-    /// Time origin. Dates and epoch times always count from the earliest one.
+    /// Whether the publisher starts at time 0 or at the first timestamp. Dates and epoch times always count from the
+    /// earliest.
     #[serde(default)]
     pub origin: MomentOrigin,
-    /// How timestamps are distributed among the group's publishers.
+    /// Give every publisher all rows, or distribute rows round-robin.
     #[serde(default)]
     pub share: MomentShare,
-    /// Repeat the file with this period. By default it is played once.
+    /// Repetition period. Without it, the publisher ends its batch and finishes after its last row. With it, set `stop`
+    /// or `messages`, or the load ends after 10,000 messages. It must be after the last timestamp. Default: once.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1us", "x-maximum" = "24h"))]
     pub repeat_every: Option<Span>,
-    /// Required digest of the file's contents: 16 hexadecimal digits, as shown in results.
+    /// The file's XXH3 hash in 16 hexadecimal digits, if it must be checked. Results record it in `config`, and include
+    /// it in `config_hash`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 16, max = 16))]
     pub digest: Option<String>,

@@ -22,33 +22,36 @@ pub struct Consumers {
     /// The group's name in results.
     #[schemars(length(min = 1, max = 64))]
     pub name: String,
-    /// Number of clients, assigned to the streams round-robin. Defaults to one per stream.
+    /// The number of clients, which are assigned to the streams round-robin. The limit also applies to all groups
+    /// together. Default: one per stream.
     #[schemars(range(min = 1, max = 10_000))]
     pub count: Option<u32>,
-    /// Whether clients with the same stream and filter share one consumer and divide its messages.
-    /// Defaults to true on work queues; otherwise every client receives every message.
+    /// Clients with the same stream and filter share a consumer and divide its messages. Otherwise each receives all of
+    /// them. Default: `true` on work queues, otherwise `false`.
     pub shared: Option<bool>,
     /// Messages per pull request.
     #[schemars(range(min = 1, max = 100_000))]
     pub batch: u32,
-    /// How messages are acknowledged.
+    /// Acknowledge each message, the last of those that arrived together, or none. Work queues require `"explicit"`.
     pub ack_policy: AckPolicy,
-    /// Subject filter; `{stream}` and `{consumer}` expand to the indexes of the stream and the client.
+    /// Subject filter. `{stream}` and `{consumer}` expand to the index of the stream and of the client in its group.
+    /// Default: all subjects.
     #[schemars(length(min = 1, max = 255))]
     pub filter: Option<String>,
-    /// Time that a client spends on each message before it acknowledges it.
+    /// Time per message before its ack. It uses no CPU.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub processing_time: Span,
-    /// When the clients start to pull. Earlier messages wait as a backlog.
+    /// When pulling starts. Messages published until then form a backlog. It must be before `time_limit`.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
     pub start: Span,
-    /// Maximum time to clear the backlog after the publishers finish.
+    /// Maximum time to clear the backlog after the publishers finish. Studies allow about a second, and the time for
+    /// one burst.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "24h"))]
     pub drain: Span,
-    /// Unacknowledged messages at which a consumer pauses delivery. Defaults to the server's limit.
+    /// Unacknowledged messages at which delivery pauses. Default: the server's, usually 1000.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub max_ack_pending: Option<u32>,
-    /// Time after which an unacknowledged message is redelivered. Defaults to the server's 30 s.
+    /// Time until an unacknowledged message is redelivered. Default: the server's 30 s.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub ack_wait: Option<Span>,
 }

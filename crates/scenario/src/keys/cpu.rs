@@ -11,16 +11,18 @@ use tidegate_core::units::Span;
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct CpuSettings {
-    /// Cores of each server's host.
+    /// Cores of each server's host. Default: 8; 2 in the default calibration.
     #[schemars(range(min = 1, max = 1_024))]
     pub cores: u16,
-    /// Whether all servers and publishers share one host, as with `--local`.
+    /// All servers and publishers run on one host. If `servers` is set too, link faults also cost the CPU time of the
+    /// proxy that `--local` uses. Default: `false`; `true` in the default calibration.
     pub shared: bool,
-    /// Servers over which publishers and streams are spread. By default there is one per replica.
+    /// Servers over which R1 streams and their publishers are spread. Messages for another server cross a route.
+    /// Default: one per replica.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub servers: Option<u8>,
-    /// Threads over which the publishers' socket work is spread.
+    /// Threads that do the publishers' socket work. Raise it for publishers that are separate processes.
     #[schemars(range(min = 1, max = 1_024))]
     pub client_threads: u16,
     /// Time to wake a thread on an idle core.
@@ -59,7 +61,7 @@ pub struct CpuSettings {
     /// Mean time for which a fully loaded host stops in every 12.5 ms.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub pause: Span,
-    /// The share of each service time that is random, 0 to 1.
+    /// The share of each service time that is random.
     #[schemars(range(min = 0, max = 1))]
     pub variation: f64,
     /// The socket and frame costs at a client's end, as a multiple of those at the server's. Default: 1.
@@ -67,35 +69,37 @@ pub struct CpuSettings {
     #[schemars(range(min = 0.01, max = 10))]
     pub client_ratio: Option<f64>,
     /// Time per stored message in a section that all streams of a server share. Its inverse limits the server's rate on
-    /// any number of cores. Default: none.
+    /// any number of cores.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub contention_cost: Option<Span>,
-    /// Time per sync, without the wait for the disk. Needs `[cluster]`.
+    /// Time per sync, without the wait for the disk. It applies only with `[cluster]`. Default: `"43us"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub sync_cost: Option<Span>,
-    /// Replaces `stage_file_cost`, without the waits for the disk. Needs `[cluster]`.
+    /// Replaces `stage_file_cost`, without the waits for the disk. It applies only with `[cluster]`. Default:
+    /// `"1250us"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub stage_store_cost: Option<Span>,
-    /// Additional time per write or read on a TLS socket. Needs `[cluster]`.
+    /// Additional time per write or read on a TLS socket. It applies only with `[cluster]`. Default: `"2200ns"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub tls_socket_cost: Option<Span>,
-    /// Additional time per KiB at each end of a TLS socket. Needs `[cluster]`.
+    /// Additional time per KiB at each end of a TLS socket. It applies only with `[cluster]`. Default: `"840ns"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub tls_kibibyte_cost: Option<Span>,
-    /// Time for a consumer to deliver a message. Needs `[cluster]`.
+    /// Time for a consumer to deliver a message. It applies only with `[cluster]`. Default: `"2200ns"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub deliver_cost: Option<Span>,
-    /// Time for a consumer to handle an ack or a pull request. Needs `[cluster]`.
+    /// Time for a consumer to handle an ack or a pull request. It applies only with `[cluster]`. Default: `"6us"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub consumer_ack_cost: Option<Span>,
-    /// Time per delivery and per ack on each replica of a replicated consumer. Needs `[cluster]`.
+    /// Time per delivery and per ack on each replica of a replicated consumer. It applies only with `[cluster]`.
+    /// Default: `"1250ns"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub consumer_update_cost: Option<Span>,

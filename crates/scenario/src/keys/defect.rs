@@ -12,7 +12,7 @@ use tidegate_model::server::ServerDefect;
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
-#[schemars(extend("x-listed-in" = "docs/scenarios.md"))]
+#[schemars(extend("x-listed-in" = "docs/reference/scenario.md"))]
 pub enum Defect {
     /// The server acks a full flow interval before it has stored it.
     AckBeforeStore,

@@ -13,62 +13,64 @@ use tidegate_model::nats::version::ServerVersion;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerSettings {
-    /// The nats-server version to model.
+    /// The nats-server release, which sets the API level and the bugs. Before 2.15.1 the core client does not ping
+    /// before the first reply.
     pub version: ServerVersion,
-    /// Flow shared by the fast batches of a stream, 1..=65535.
+    /// Flow shared by a stream's fast batches. Each of B open batches gets `flow_total / B`, at least 1 and at most its
+    /// request.
     #[schemars(range(min = 1, max = 65_535))]
     pub flow_total: u16,
-    /// How the flow is divided. All policies except `"even-share"` are experimental.
+    /// How the flow is shared. nats-server uses `"even-share"`, and the others are experiments. `[policy]` describes
+    /// your own.
     pub flow_policy: FlowPolicy,
-    /// Idle time after which a fast or atomic batch expires.
+    /// A fast or atomic batch expires after this long without a message or ping.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "24h"))]
     pub batch_idle_timeout: Span,
-    /// Maximum open fast batches per stream. As in nats-server, a non-default value also applies to
-    /// atomic batches, whose limit is otherwise 50.
+    /// Maximum open fast batches per stream (error 10211). A non-default value also replaces the atomic limit of 50
+    /// (error 10210), because nats-server has one option for both.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub batches_per_stream: u32,
-    /// Maximum open fast batches per server. A non-default value also applies to atomic batches,
-    /// whose limit is otherwise 1,000.
+    /// Maximum open fast batches per server. A non-default value also replaces the atomic limit of 1,000.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub batches_per_server: u32,
-    /// Maximum messages per atomic batch.
+    /// Maximum atomic batch size. A larger batch is abandoned (error 10199).
     #[schemars(range(min = 1, max = 1_000_000))]
     pub atomic_batch_messages: u32,
-    /// Capacity of a stream's ingest queue, in messages.
+    /// Capacity of a stream's ingest queue. Overflow gets status 429, error 10167.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub ingest_messages: u32,
-    /// Capacity of a stream's ingest queue, in bytes.
+    /// Capacity of that queue in bytes.
     #[schemars(extend("x-minimum" = "1KiB", "x-maximum" = "1024GiB"))]
     pub ingest_bytes: Bytes,
-    /// Processing time per message taken from the ingest queue.
+    /// Processing time per dequeued message.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub message_cost: Span,
-    /// Additional processing time per KiB.
+    /// Additional time per KiB stored.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub kibibyte_cost: Span,
-    /// Processing time per API request.
+    /// Worker time per API request.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub api_cost: Span,
-    /// Number of API workers. nats-server uses one per CPU, up to 16.
+    /// Concurrent API requests. nats-server uses one worker per CPU, up to 16; the costs were measured with two.
     #[schemars(range(min = 1, max = 16))]
     pub api_workers: u8,
-    /// API queue length at which all queued requests are dropped (`request_queue_limit`).
+    /// `request_queue_limit`; info requests queue separately. A full queue is dropped without replies, and an advisory
+    /// reports the count.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub api_queue: u32,
-    /// Maximum bytes buffered for a client before it is disconnected. Must fit the server's INFO
-    /// message.
+    /// Unwritten bytes above which a client is disconnected as a slow consumer. Local servers need at least 1 MiB.
     #[schemars(extend("x-minimum" = "1KiB", "x-maximum" = "1GiB"))]
     pub max_pending: Bytes,
-    /// A client is disconnected if one write to it takes longer than this.
+    /// Time allowed for one socket write before the client is disconnected.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub write_deadline: Span,
-    /// Bugs to enable in the model or the core client, for the judges to detect.
+    /// Bugs to enable in addition to those of `version`.
     #[schemars(length(min = 0, max = 100))]
     pub defects: Vec<Defect>,
-    /// Known bugs of this version to disable.
+    /// Bugs of that version to disable.
     #[schemars(length(min = 0, max = 100))]
     pub repaired: Vec<Defect>,
-    /// Disables every known bug of this version, except those listed in `defects`.
+    /// Disable every bug of that version, except those in `defects`. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all_repaired: bool,
     /// More nats-server options for local servers, under their names in its configuration file. A value of
@@ -126,25 +128,27 @@ pub enum FlowPolicy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct NetworkSettings {
-    /// One-way latency.
+    /// One-way latency between publisher and server.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub latency: Span,
-    /// Maximum extra latency, sampled uniformly per frame. Frames stay in order.
+    /// Maximum extra latency, sampled uniformly per frame. Order is preserved.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub jitter: Span,
-    /// Bandwidth.
+    /// Bandwidth between publisher and server.
     #[schemars(extend("x-minimum" = "1kbit/s", "x-maximum" = "1000Gbit/s"))]
     pub bandwidth: BitRate,
-    /// TCP window: the maximum unacknowledged bytes in flight.
+    /// Maximum unacknowledged bytes in flight. A larger message travels alone in the event lane and in pieces in the
+    /// wire lane, so the lanes differ below about 10 KiB.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1GiB"))]
     pub window: Bytes,
-    /// One-way latency between two servers of a cluster.
+    /// One-way latency between servers.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub route_latency: Span,
-    /// Bandwidth between two servers.
+    /// Bandwidth between servers.
     #[schemars(extend("x-minimum" = "1kbit/s", "x-maximum" = "1000Gbit/s"))]
     pub route_bandwidth: BitRate,
-    /// Time for a client to reconnect after its server goes down; event lane only.
+    /// Time to reconnect after a server failure or disconnect; an uncalibrated estimate. Event lane only: wire-lane
+    /// clients use their own reconnect logic.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub reconnect: Span,
 }
@@ -167,63 +171,64 @@ impl Default for NetworkSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RaftSettings {
-    /// Minimum election timeout.
+    /// Minimum leader silence before a follower campaigns.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "1h"))]
     pub election_timeout_min: Span,
-    /// Maximum election timeout. Each timeout is sampled uniformly from the range.
+    /// Upper bound; timeouts are sampled uniformly. It must not be below `election_timeout_min`.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "1h"))]
     pub election_timeout_max: Span,
-    /// Minimum delay before a replica campaigns after denying a vote to a candidate with an older
-    /// log.
+    /// Minimum wait before campaigning, after denying a vote to a candidate with an older log.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub campaign_timeout_min: Span,
-    /// Maximum campaign delay. Each delay is sampled uniformly from the range.
+    /// Upper bound; waits are sampled uniformly. It must not be below `campaign_timeout_min`.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub campaign_timeout_max: Span,
-    /// Delay before the target of a leadership transfer campaigns.
+    /// Wait before the target of a leader transfer campaigns.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub transfer_delay: Span,
-    /// Heartbeat interval.
+    /// Heartbeat interval when nothing is stored. At most half of `election_timeout_min` and of `lost_quorum`.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub heartbeat: Span,
-    /// Time without a quorum after which a leader steps down; also the interval of that check.
+    /// Time without a quorum before the leader steps down, and the interval of that check.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "1h"))]
     pub lost_quorum: Span,
-    /// Bytes of proposals at which an append entry is full.
+    /// Proposal bytes that fill an append entry.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub batch_bytes: Bytes,
-    /// Proposals at which an append entry is full.
+    /// Proposals that fill an append entry.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub batch_entries: u32,
-    /// A leader steps down when more append entries than this are uncommitted or unapplied.
+    /// Uncommitted or unapplied append entries above which the leader steps down at the next proposal. Earlier
+    /// proposals are still logged.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub overrun: u64,
-    /// An overrun follower resumes when its unapplied append entries fall to this number.
+    /// A follower whose apply backlog exceeds `overrun` pauses until it falls to this value.
     #[schemars(range(min = 0, max = 1_000_000_000))]
     pub overrun_resume: u64,
-    /// Maximum bytes in flight during catch-up.
+    /// Maximum catch-up bytes in flight to a replica.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1GiB"))]
     pub catchup_bytes: Bytes,
-    /// Time without progress after which either side aborts a catch-up.
+    /// Time without progress before either side abandons a catch-up.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub catchup_stall: Span,
-    /// Leader processing time per proposal, excluding disk time.
+    /// Time in the leader's serial Raft loop per message, delete or purge, in addition to disk time and
+    /// `server.message_cost`.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub propose_cost: Span,
-    /// Additional processing time per KiB proposed.
+    /// Additional time per KiB.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub propose_kibibyte_cost: Span,
-    /// Time for a replica to apply a message.
+    /// Time for a replica to store a message. With `[cpu]`, R1 streams pay it too.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub apply_cost: Span,
-    /// Number of applied append entries that triggers a snapshot and log compaction.
+    /// Applied append entries that trigger a snapshot and log compaction.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub snapshot_entries: u64,
-    /// Size of applied append entries above which a snapshot is also taken.
+    /// The size of applied append entries that also triggers a snapshot.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1024GiB"))]
     pub snapshot_bytes: Bytes,
-    /// Whether replicas shorten their election timers after a leadership transfer. From format 2, it is on for
-    /// `server.version` 2.14.10 and 2.15.3.
+    /// Replicas shorten their election timers after a leadership transfer. Default: `false`; `true` for 2.14.10 and
+    /// 2.15.3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub early_campaign: Option<bool>,
 }
@@ -258,22 +263,23 @@ impl Default for RaftSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct DiskSettings {
-    /// Fixed latency per write call, excluding transfer time.
+    /// Fixed time per write call.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub write_latency: Span,
-    /// Write throughput in bytes per second.
+    /// Write throughput.
     #[schemars(extend("x-minimum" = "1kB", "x-maximum" = "1000GB"))]
     pub bytes_per_second: Bytes,
-    /// When written data is synced.
+    /// `"never"` syncs only in the background, the nats-server default. `"always"` syncs after each message.
     pub sync: SyncPolicy,
-    /// Interval between background syncs.
+    /// Interval between background syncs of a replica's log, which are free in the model. `"power-loss"` discards later
+    /// writes. Each replica first syncs at a different time, after at least half an interval.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "24h"))]
     pub sync_interval: Span,
-    /// Latency of one sync.
+    /// Time per sync.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub sync_latency: Span,
-    /// Time to rewrite and sync a small file, regardless of `sync`. Applies to a replica's term and
-    /// vote, and to installed snapshots.
+    /// Time to rewrite and sync a small file, regardless of `sync`. Replicas persist each term and vote this way, so a
+    /// leader transfer waits for four writes. The default reproduces measured transfers of 22 to 30 ms.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1m"))]
     pub file_latency: Span,
 }

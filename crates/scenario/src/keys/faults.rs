@@ -10,65 +10,66 @@ use tidegate_core::units::{BitRate, Span};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Fault {
-    /// The kind of fault.
+    /// What happens. It determines which other keys are valid.
     pub action: FaultAction,
-    /// Where the fault is injected; frame faults only.
+    /// Apply a frame fault at the sender, or in transit between client and server.
     #[serde(default)]
     pub place: FaultPlace,
-    /// The kind of frame to affect; frame faults only.
+    /// Frame type. Required for frame faults.
     pub frame: Option<FrameKind>,
-    /// 0-based index of the affected publisher. Defaults to all, with frames counted per publisher.
+    /// The publisher whose frames or link are affected, and whose events `after` counts. Default: all, counted
+    /// separately.
     #[schemars(range(min = 0, max = 99_999))]
     pub publisher: Option<u32>,
-    /// 1-based index of the first affected frame, or of the occurrence of `after`; by default 1.
+    /// First matching frame to affect, or the occurrence of `after` that triggers the fault. Default: 1.
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub nth: Option<u64>,
-    /// Number of consecutive frames to affect; frame faults only.
+    /// Number of consecutive matching frames.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub count: u64,
-    /// For `delay`, the delay of the frame and those behind it. For `duplicate`, the delay of the
-    /// copy. For `slow`, `slow-routes` and `slow-disk`, the latency added to each message or write.
+    /// The delay of the frame for `"delay"`, or of the copy for `"duplicate"`, or the latency that the three slow
+    /// actions add. It is required and positive, except for `"duplicate"`.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub delay: Option<Span>,
-    /// Bandwidth in each direction; required for `limit` and `limit-routes`.
+    /// Limit per direction. Required for `"limit"` and `"limit-routes"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1kbit/s", "x-maximum" = "1000Gbit/s"))]
     pub bandwidth: Option<BitRate>,
-    /// Makes a `drop` visible to the publisher: its own connection refuses the publish.
+    /// Turns a `"drop"` into a refused publish. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refused: bool,
-    /// The event that triggers the fault, once. `from` and `until` then count from that event.
+    /// Event from which `from` and `until` count. Not valid for frame faults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Trigger>,
-    /// Start time; link and server faults need it or `after`. Not valid for frame faults.
+    /// The start time. Link and server faults need it or `after`; it is not valid for frame faults.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
     pub from: Option<Span>,
-    /// End time, after `from`. Required for `hold`, `freeze`, `restart`, `hold-routes` and
-    /// `hold-disk`; other lasting faults are permanent without it.
+    /// End time. Required for `"hold"`, `"freeze"`, `"restart"`, `"hold-routes"` and `"hold-disk"`. It must be after
+    /// `from`. Default: never.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
     pub until: Option<Span>,
-    /// Downtime of each server; required for `rolling-restart`.
+    /// Downtime per server. Required for `"rolling-restart"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub down_for: Option<Span>,
-    /// Selects the server by its role when the fault starts. Defaults to the leader unless `server`
-    /// is set.
+    /// Target server, by its role when the fault starts. `"follower"` is the lowest-numbered running follower. Default:
+    /// `"leader"`.
     pub role: Option<ServerRole>,
-    /// Selects the server by 0-based index.
+    /// The target server by index, instead of `role`. It must be below `replicas`, or below `nodes` in a cluster.
     #[schemars(range(min = 0, max = 63))]
     pub server: Option<u8>,
-    /// 0-based index of the server at the other end of the route. Defaults to all peers.
+    /// The server at the other end of the route. Route faults only. Default: all others.
     #[schemars(range(min = 0, max = 63))]
     pub peer: Option<u8>,
-    /// Direction of a route fault.
+    /// Direction relative to the target server. Route faults only.
     #[serde(default)]
     pub way: RouteWay,
-    /// For `lame-duck`, the time before the server starts to close its clients. Default: 10s, as in nats-server.
+    /// For `"lame-duck"`, the time before the server starts to close clients. Default: `"10s"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub lame_duck_grace_period: Option<Span>,
-    /// For `lame-duck`, the time by which all clients are closed. Default: 2m, as in nats-server.
+    /// For `"lame-duck"`, the time by which all clients are closed. Default: `"2m"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "30s", "x-maximum" = "1h"))]
     pub lame_duck_duration: Option<Span>,
@@ -165,9 +166,9 @@ impl Fault {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Trigger {
-    /// A publisher sends a message: a start, append or commit.
+    /// A publisher sends a start, append or commit.
     Message,
-    /// A publisher sends a commit or an end of batch.
+    /// A publisher sends a commit or an end-of-batch.
     Commit,
     /// A publisher sends a ping.
     Ping,
@@ -181,7 +182,7 @@ pub enum Trigger {
     PubAck,
     /// The stream stores a message. Not available in live runs.
     Stored,
-    /// The stream gets a new leader.
+    /// A replicated stream gets a new leader. The initial leader does not count.
     LeaderElected,
 }
 
@@ -211,49 +212,56 @@ impl Trigger {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultAction {
-    /// The frame is lost.
+    /// Drops the frame.
     Drop,
-    /// The frame is delayed, along with everything behind it on the connection.
+    /// Delays the frame and everything behind it on the connection.
     Delay,
-    /// The frame arrives twice.
+    /// Delivers a copy, `delay` later.
     Duplicate,
-    /// Resets a publisher's connection, which loses the data in flight, and prevents it from
-    /// reconnecting before `until`.
+    /// Resets a publisher's connection, which loses the data in flight. The client buffers new messages and sends them
+    /// when it has reconnected.
     Cut,
-    /// Like `cut`, but traffic is buffered until the end, as when a TCP connection survives an
-    /// outage.
+    /// Buffers a publisher's traffic until the end, like a TCP connection that survives an outage.
     Hold,
     /// Adds `delay` to a publisher's link in each direction.
     Slow,
-    /// Throttles a publisher's link to `bandwidth` in each direction.
+    /// Limits each direction of a publisher's link to `bandwidth`, including data already queued. Any backlog drains at
+    /// the original rate afterwards.
     Limit,
-    /// The stream leader transfers leadership at `from`, as on an operator's request.
+    /// Transfers stream leadership. No effect with one replica.
     StepDown,
-    /// Kills a server process, and restarts it at `until`.
+    /// Kills the process and restarts it at `until`. Queues and batch state are lost. Data handed to the disk survives,
+    /// in whole slices of the ingest queue, so a slow disk can lose much that arrived before `from`. Clients reconnect
+    /// to the next running server, or wait if there is none.
     Kill,
-    /// Shuts a server down gracefully, transferring leadership, and restarts it at `until`.
+    /// Like `"kill"`, but first transfers leadership without waiting, as on SIGTERM. A new leader follows within
+    /// milliseconds.
     Restart,
-    /// Gracefully restarts each server in index order, with `down_for` of downtime. The next
-    /// follows once all are up and every replica has caught up.
+    /// Restarts servers in index order, each for `down_for`. A simulation without `[cluster]` starts at a server chosen
+    /// by the seed, because a real leader may be any of them. Each step waits for all servers to be up, a leader to
+    /// exist and replicas to catch up.
     RollingRestart,
-    /// Cuts a server's power, losing unsynced data, and restarts it at `until`.
+    /// Like `"kill"`, but with `disk.sync = "never"` also truncates the Raft log to the last background sync or
+    /// snapshot. A single server loses the messages stored since its last background sync.
     PowerLoss,
-    /// Suspends a server while its connections stay open.
+    /// Suspends the server. Connections stay open and input queues up.
     Freeze,
-    /// Partitions a server from its peers. Route traffic is lost, including data in flight.
+    /// Drops route traffic, including data in flight, and removes subscription interest across those routes.
     CutRoutes,
-    /// Like `cut-routes`, but traffic is buffered until the end.
+    /// Buffers route traffic until the end.
     HoldRoutes,
-    /// Adds `delay` to a server's routes.
+    /// Adds `delay` to route traffic.
     SlowRoutes,
-    /// Throttles each of a server's routes to `bandwidth` in each direction.
+    /// Limits each route to `bandwidth` per direction. Appends, replica acks, heartbeats and forwarded messages share
+    /// it, so a backlog longer than `raft.election_timeout_min` can trigger an election.
     LimitRoutes,
-    /// Adds `delay` to each disk write on a server.
+    /// Adds `delay` to each write: per append entry and small file if replicated, otherwise per message.
     SlowDisk,
-    /// Blocks a server's disk writes until the end.
+    /// Blocks writes until `until`.
     HoldDisk,
-    /// Puts a server into lame duck mode: JetStream stops, and clients are closed gradually after a grace period. The
-    /// server restarts at `until`, if that is set.
+    /// Drains the server, as on SIGUSR2. It refuses new clients, transfers leadership, and stops JetStream, one second
+    /// later if it led a stream. It still routes for its clients during `lame_duck_grace_period`, then closes them, at
+    /// most one second apart, and exits. At `until`, it exits if it has not yet, and restarts.
     LameDuck,
 }
 
@@ -397,18 +405,18 @@ pub enum FaultPlace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FrameKind {
-    /// A message with operation start, append or commit.
+    /// Start, append or commit (operations 0, 1, 2).
     Message,
-    /// An end of batch.
+    /// End-of-batch (operation 3).
     Eob,
-    /// A ping.
+    /// Ping (operation 4).
     Ping,
-    /// A flow ack.
+    /// Flow ack, including the first ack of a batch.
     FlowAck,
-    /// A gap.
+    /// Gap report.
     Gap,
-    /// A flow error.
+    /// Flow error.
     FlowError,
-    /// A PubAck, with or without an error.
+    /// PubAck, with or without an error.
     PubAck,
 }

@@ -177,22 +177,23 @@ impl Driver {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LiveSettings {
-    /// Allow faults to force leader changes on external servers.
+    /// Permit step-down faults on existing servers.
     pub allow_leader_changes: bool,
-    /// Allow the run to remove messages from existing streams.
+    /// Permit destructive runs. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_destructive: bool,
-    /// Number of connections, shared round-robin. Defaults to one per publisher.
+    /// Total connections, assigned round-robin. Sharing saves memory and file descriptors but adds head-of-line
+    /// blocking, and faults cannot then name a `publisher`. Default: one for each publisher.
     #[schemars(range(min = 1, max = 100_000))]
     pub connections: Option<u32>,
-    /// The connection implementation for `client = "core"`.
+    /// Connection implementation for the core client. Default: `"own"`.
     #[serde(skip_serializing_if = "Driver::is_own")]
     pub driver: Driver,
-    /// Up to 64 monitoring endpoints of external servers, as `http://HOST:PORT`. Local servers are
-    /// monitored automatically.
+    /// The monitoring endpoints of existing servers, as `http://HOST:PORT` with an optional path. Local servers are
+    /// monitored automatically on 127.0.0.1; the key is then ignored with a note, or rejected by `--strict`.
     #[schemars(length(max = 64), inner(length(min = 1, max = 255)))]
     pub monitor: Vec<String>,
-    /// Polling interval for monitoring endpoints.
+    /// Polling interval.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1h"))]
     pub monitor_every: Span,
 }

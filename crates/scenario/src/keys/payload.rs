@@ -27,10 +27,10 @@ pub enum PayloadSize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SizeRange {
-    /// Minimum size.
+    /// Minimum, inclusive. It must be at most `max`.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub min: Bytes,
-    /// Maximum size.
+    /// Maximum, inclusive. Headers count towards the limit.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub max: Bytes,
 }
@@ -39,17 +39,18 @@ pub struct SizeRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SizeSpread {
-    /// Median size.
+    /// 50th percentile. It must be at least `min`.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub median: Bytes,
-    /// 99th percentile size.
+    /// 99th percentile. It must be at least `median`.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub p99: Bytes,
-    /// Smaller samples are clamped to this size.
+    /// Smaller samples are clamped to this size. It must be at most `median`.
     #[serde(default = "identified")]
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub min: Bytes,
-    /// Larger samples are clamped to this size. Defaults to the maximum that fits in a message.
+    /// Larger samples are clamped to this size. Headers count towards the limit. It must be at least `p99`. Default: 1
+    /// MiB, minus headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub max: Option<Bytes>,
@@ -59,7 +60,7 @@ pub struct SizeSpread {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WeightedSize {
-    /// The size.
+    /// Payload size. Headers count towards the limit.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub size: Bytes,
     /// Relative frequency.

@@ -19,15 +19,17 @@ use tidegate_model::batch::fast::policy::{CustomPolicy, Expression, Signal};
 #[non_exhaustive]
 pub struct PolicySettings {
     /// An expression for a batch's flow after each ack, such as `"clamp(500 / open_batches, flow / 2, flow * 2)"`.
-    /// The result is rounded down, and kept between 1 and the requested flow.
+    /// Default: the built-in policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2000))]
     pub flow: Option<String>,
-    /// An expression for the flow of a batch that opens, or resumes on a new leader.
+    /// The flow of a batch that opens, or resumes on a new leader. Default: `server.flow_total` for a stream's only
+    /// batch, otherwise 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 2000))]
     pub initial_flow: Option<String>,
-    /// Named numbers for the expressions. A duration counts in seconds, and a size in bytes.
+    /// Names for the expressions, which `--vary policy.parameters.total=500,2000` can change. Durations count in
+    /// seconds, and sizes in bytes. Each must be used.
     #[serde(skip_serializing_if = "Map::is_empty")]
     pub parameters: Map<String, Value>,
     /// The longest time for which a stored message stays unacknowledged. The server then acks a partial flow.

@@ -14,21 +14,22 @@ use tidegate_core::units::Span;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Probe {
-    /// The request to send.
+    /// Request type.
     pub operation: ProbeOperation,
-    /// Interval between requests.
+    /// The interval between requests. It must be at least `timeout` / 100000.
     #[serde(default = "every")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub every: Span,
-    /// When the first request is sent, before `time_limit`.
+    /// Time of the first request. It must be before `time_limit`.
     #[serde(default)]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
     pub start: Span,
-    /// When to stop sending. Defaults to when all publishers have finished.
+    /// When to stop. The run waits for pending requests to complete or time out. It must be after `start`. Default:
+    /// when all publishers are done.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "720h"))]
     pub stop: Option<Span>,
-    /// Request timeout. The default matches most NATS clients, so replies slower than ADR-50's 2 s
-    /// are still measured.
+    /// When a request counts as unanswered. The default matches most clients and still measures replies slower than two
+    /// seconds.
     #[serde(default = "timeout")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub timeout: Span,
@@ -59,20 +60,19 @@ const fn timeout() -> Span {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ProbeOperation {
-    /// Gets stream info.
+    /// Get stream information.
     Info,
-    /// Gets the probe's own first message by sequence.
+    /// Get the probe's first message by sequence.
     MessageGet,
-    /// Deletes a message that the probe published earlier.
+    /// Delete a message that the probe published in advance. Any wait for one counts as latency.
     MessageDelete,
-    /// Purges the probe's own subject in the stream, where it keeps a message.
+    /// Purge the probe's subject, then publish to it again.
     Purge,
-    /// Purges a separate R1 memory stream, to isolate the latency that is independent of the loaded
-    /// stream.
+    /// Purge `NAME_PROBES`, a separate R1 memory stream, to show the latency that is independent of the loaded stream.
     PurgeOther,
-    /// Updates the stream's description.
+    /// Change the stream's description. A live run restores it afterwards.
     Update,
-    /// Publishes a message to the stream and waits for its PubAck.
+    /// Publish 64 bytes and wait for the PubAck.
     Publish,
 }
 

@@ -19,164 +19,161 @@ pub(crate) const SUBJECT: &str = "{subject}";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Publishers {
-    /// Name of the group, shown in results.
+    /// Group name in results.
     #[schemars(length(min = 1, max = 100))]
     pub name: String,
-    /// Number of publishers, 1..=100000. Each has its own connection.
+    /// The number of publishers, each with its own connection. The limit also applies to all groups together.
     #[schemars(range(min = 1, max = 100_000))]
     pub count: u32,
-    /// Client implementation. `"fast"`, `"async"` and `"sync"` are short for `"core"`, `"jetstream-async"` and
+    /// How messages are published. `"fast"`, `"async"` and `"sync"` are accepted for `"core"`, `"jetstream-async"` and
     /// `"jetstream-sync"`.
     pub client: ClientKind,
-    /// Initial and maximum flow, in messages per ack, 1..=65535.
+    /// Initial and maximum messages per flow ack. The server may grant fewer.
     #[schemars(range(min = 1, max = 65_535))]
     pub flow: u16,
-    /// Flow acks that may be outstanding before the window is full, 1..=255. ADR-50 allows at most 3.
+    /// Outstanding flow acks at which the window is full. ADR-50 ("Flow Control") and `"jetstream-extra"` allow at most
+    /// 3; with more, the result has a note.
     #[schemars(range(min = 1, max = 255))]
     pub outstanding_acks: u8,
-    /// Maximum unacknowledged messages, 1..=65535; `"jetstream-async"` only. Default: 256.
+    /// Maximum messages awaiting a PubAck; nats.go allows 4,000 by default. Async only. Default: 256.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub in_flight: Option<u16>,
-    /// Gap mode: `"fail"` ends the batch, `"ok"` continues it.
+    /// What a gap does to the batch.
     pub gap: GapSetting,
-    /// Maximum wait for an ack, 1ms..=1h.
+    /// Maximum wait for an ack.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub ack_timeout: Span,
-    /// Time between pings while waiting for an ack. Must be shorter than `ack_timeout`, and
-    /// defaults to a third of it. Core client only.
+    /// Time between pings while waiting for a reply. Overrides a profile's 100 ms minimum, and does not extend the ack
+    /// deadline. Missed pings are skipped. It must be below `ack_timeout`. Core client only. Default: a third of
+    /// `ack_timeout`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub ping_interval: Option<Span>,
-    /// When the window is checked. ADR-50 publishes first; the Rust client 0.3.0 uses
-    /// `"before-publish"`. Core client only.
+    /// When the window is checked. The Rust client 0.3.0 uses `"before-publish"`. Core client only.
     pub gate: Gate,
-    /// Whether to follow ADR-50 or emulate another client, including its `gate`. Core client only.
+    /// The client to emulate. `"jetstream-extra"` and `"dotnet"` exclude `gate`. Core client only.
     pub profile: ProfileName,
-    /// Overrides for individual decisions of the profile. Core client only.
+    /// Overrides for single decisions of the profile. Core client only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub knobs: Option<KnobOverrides>,
-    /// Ping after this much idle time to keep the batch alive. Off by default. Core client only.
+    /// Ping after this much idle time to keep the batch alive. Core client only.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub idle_ping: Option<Span>,
-    /// In gap mode ok, count rejected messages as acked so that a fully rejected window cannot
-    /// stall the publisher. Not part of ADR-50. Core client only.
+    /// In gap mode `ok`, count rejected messages as acknowledged, so that a rejected window cannot stall the publisher.
+    /// Not part of ADR-50. Core client only.
     pub errors_count_as_acks: bool,
-    /// Client CPU time per message; simulator only.
+    /// Client CPU time per message, besides the socket costs in `[cpu]`. Simulator only.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1s"))]
     pub publish_cost: Span,
-    /// Messages per batch, 1..=4294967295, including a commit that stores a message. If omitted in
-    /// format 2, `stop` or a replay file sets the length of the run.
+    /// Messages per batch, including a commit that stores a message. If it is omitted in format 2, `stop` or a replay
+    /// file sets the length of the run.
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub messages: u32,
-    /// Consecutive batches per publisher, 1..=1000000, or 0 to continue until `stop` or the end of
-    /// the replay file.
+    /// Batches per publisher. 0 is unlimited, and requires `stop` or a replay file played once.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub batches: u32,
-    /// How a batch ends.
+    /// How each batch ends.
     pub commit: Commit,
-    /// Payload size or size distribution, 0B..=64MiB. Takes precedence over a replay file's size
-    /// column.
+    /// The payload size, or a distribution of sizes. Headers count towards the limit.
     #[schemars(extend("x-minimum" = "0B", "x-maximum" = "64MiB"))]
     pub payload: PayloadSize,
-    /// Subject template; `{publisher}`, `{stream}` and `{subject}` expand to their indexes. Must
-    /// match the stream's subjects.
+    /// The subject. `{publisher}`, `{stream}` and `{subject}` expand to the respective index, from 0. It may have no
+    /// wildcard, and may not be a system subject or start with `_INBOX.`.
     #[schemars(length(min = 1, max = 255))]
     pub subject: String,
-    /// Number of subjects, 1..=1000000. Unless `subject` contains `{subject}`, several subjects
-    /// are formed by appending `.0`, `.1` and so on.
+    /// Number of subjects. Above 1, `.0`, `.1` and so on are appended unless the template contains `{subject}`.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub subjects: u32,
-    /// How each message's subject is chosen.
+    /// How each message chooses among the subjects. Default: `"in-turn"`.
     #[serde(skip_serializing_if = "SubjectChoice::is_in_turn")]
     pub subject_choice: SubjectChoice,
-    /// Publish to subjects with no stream or subscriber, so that every publish gets status 503.
-    /// Otherwise all subjects must match the stream.
+    /// Publish only to subjects outside the stream, so that every message gets status 503.
     pub outside_stream: bool,
-    /// Arrival process.
+    /// Arrival process. All except `"closed"` are open loops.
     pub arrival: Arrival,
-    /// Messages per second per publisher, above 0 and up to 10000000. For `constant` and `poisson`
-    /// arrivals.
+    /// Messages per second, per publisher. `"constant"` and `"poisson"` require this or `rates`; the others reject
+    /// both.
     #[schemars(range(max = 10_000_000), extend("exclusiveMinimum" = 0))]
     pub rate_per_second: Option<f64>,
-    /// Rate schedule, instead of `rate_per_second`. The rate is 0 before the first entry.
+    /// Steps and ramps of the rate, in place of `rate_per_second`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 0, max = 1000))]
     pub rates: Vec<RateChange>,
-    /// Messages per burst; the mean rate is unchanged. For `constant` and `poisson` arrivals.
+    /// Messages per burst. `"constant"` and `"poisson"` only. Default: 1.
     #[serde(skip_serializing_if = "is_one")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub burst: u32,
-    /// Messages per second within a burst; must exceed the mean rate. By default a burst arrives at
-    /// once.
+    /// Messages per second within a burst. It must be above the rate. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 10_000_000), extend("exclusiveMinimum" = 0))]
     pub burst_rate_per_second: Option<f64>,
-    /// Replay file for `replay` arrivals.
+    /// The replay file: its path, or a table. `"replay"` only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timestamps: Option<Timestamps>,
     /// The contents of the replay file, once loaded.
     #[serde(skip)]
     pub moments: Option<Moments>,
-    /// Start time of the group's first publisher; must be before `time_limit`.
+    /// Start time of the group's first publisher. It must be before `time_limit`.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "720h"))]
     pub start: Span,
-    /// Delay between the starts of consecutive publishers.
+    /// Interval between publisher starts.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub stagger: Span,
-    /// When the group stops offering messages and ends its batches according to `commit`. By
-    /// default it runs until all batches are sent.
+    /// When to stop offering messages and end open batches. With `commit = "message"`, an open loop commits with its
+    /// oldest overdue message, or with an end-of-batch marker if there is none. It must be after the last start.
+    /// Default: never.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "720h"))]
     pub stop: Option<Span>,
-    /// Delay between the stops of consecutive publishers.
+    /// Interval between publisher stops, in start order. Requires `stop`. Default: `"0s"`.
     #[serde(skip_serializing_if = "is_zero")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub stop_stagger: Span,
-    /// Length of each active period. From its start, a publisher alternates between `on_for` and
-    /// `off_for`.
+    /// Active part of each on/off cycle, from the publisher's start. Default: always.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "720h"))]
     pub on_for: Option<Span>,
-    /// Length of each inactive period, with no open batch and no arrivals.
+    /// Inactive part. Set both or neither. Default: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "720h"))]
     pub off_for: Option<Span>,
-    /// Application pauses within each batch, in message order.
+    /// Points in each batch at which the application pauses.
     #[schemars(length(min = 0, max = 1000))]
     pub pauses: Vec<Pause>,
-    /// Give each message a `Nats-Msg-Id`.
+    /// Add a unique `Nats-Msg-Id` to each message.
     pub message_ids: bool,
-    /// Extra headers on some messages.
+    /// Headers to add to some messages of each batch.
     #[schemars(length(min = 0, max = 1000))]
     #[serde(serialize_with = "crate::redact::messages::serialize_headers")]
     pub headers: Vec<HeaderRule>,
-    /// Whether the publishers of a group with `constant` arrivals take turns, evenly spread over the interval between
-    /// two arrivals. Otherwise they all send at the same instant. `--rate` sets it, except in format 1.
+    /// With `"constant"`, spreads the publishers evenly over the interval between two arrivals. Otherwise they send at
+    /// the same instants, and a group of ten or more gets a warning unless the key is set. Default: `false`; `true`
+    /// with `--rate`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<bool>,
-    /// The share of each payload that is random, 0 to 1; the rest is zeros. By default, payloads repeat a 4 KiB
-    /// pattern and compress very well.
+    /// Share of each payload that is random; the rest is zeros. The default pattern repeats every 4 KiB and compresses
+    /// about 19 times with s2, so set this key when you measure compression. Default: a repeating pattern.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1))]
     pub random_share: Option<f64>,
-    /// Whether a publisher backs off and starts another batch when the first message of one has no responders, as
-    /// during an election. Otherwise it stops. From format 2, it is on if `stop` is 10 minutes or more.
+    /// Start another batch when the first message of one has no responders, as during an election. The publisher first
+    /// backs off for 10 ms, doubling up to 1 s. Default: `true` if `stop` is 10 minutes or more, or with `--soak on`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_no_responders: Option<bool>,
-    /// When a full window reopens; `"jetstream-async"` only. Default: `"sliding"`.
+    /// When a full window makes room for more messages. Async only. Default: `"sliding"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_flight_mode: Option<InFlightMode>,
-    /// How long a publish call waits for room in a sliding window before it fails with "too many stalled msgs" and is
-    /// repeated; `"jetstream-async"` only. 0s waits without a limit. Default: 200ms, or 0s in format 1.
+    /// How long a publish call waits for room in a sliding window, before it fails with "too many stalled msgs" and is
+    /// repeated. `"0s"` waits without a limit. Async only. Default: `"200ms"`, or `"0s"` in format 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub stall_wait: Option<Span>,
-    /// How often a synchronous or asynchronous publisher resends a message that has no responders. Default: 2, or 0 in
+    /// How often a sync or async publisher resends a message that has no responders (status 503). Default: 2, or 0 in
     /// format 1 and with `outside_stream`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 255))]
     pub retry_attempts: Option<u8>,
-    /// The pause before each of those retries. Default: 250ms.
+    /// The pause before each retry. Default: `"250ms"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub retry_wait: Option<Span>,
@@ -358,10 +355,10 @@ pub enum Commit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Pause {
-    /// Number of messages before the pause, 1 or more.
+    /// The number of messages before the pause. The numbers must ascend, up to `messages`.
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub after: u32,
-    /// Duration of the pause.
+    /// How long the pause lasts.
     #[serde(rename = "for")]
     #[schemars(extend("x-minimum" = "1us", "x-maximum" = "720h"))]
     pub span: Span,
@@ -371,16 +368,16 @@ pub struct Pause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HeaderRule {
-    /// First batch sequence, 1 or more.
+    /// The first batch sequence.
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub from: u32,
-    /// Last batch sequence, at least `from`.
+    /// The last batch sequence, from `from` to `messages`.
     #[schemars(range(min = 1, max = 4_294_967_295_u32))]
     pub to: u32,
-    /// Header name.
+    /// The name: visible ASCII characters without `:`. `Nats-Msg-Id` excludes `message_ids`.
     #[schemars(length(min = 1, max = 100))]
     pub name: String,
-    /// Header value.
+    /// The value, on one line.
     #[schemars(length(min = 0, max = 4096))]
     pub value: String,
 }

@@ -18,68 +18,72 @@ pub(crate) const STREAM: &str = "{stream}";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct StreamSettings {
-    /// Stream name. With several streams, `_` and the index are appended.
+    /// The name, without white space or any of `. * > / \`.
     #[schemars(length(min = 1, max = 255))]
     pub name: String,
-    /// Number of streams; publishers are assigned round-robin.
+    /// The number of identical streams, named `NAME_0`, `NAME_1` and so on.
     #[schemars(range(min = 1, max = 1000))]
     pub count: u32,
-    /// Subject filters; `{stream}` expands to the stream index.
+    /// The subjects that the stream captures.
     #[schemars(length(min = 1, max = 1000))]
     pub subjects: Vec<String>,
-    /// Storage backend.
+    /// Only file storage incurs disk costs.
     pub storage: Storage,
-    /// When a message is written to its file.
+    /// `"default"` writes before acknowledging. `"async"` writes in the background regardless of `disk.sync`, so a
+    /// crash can lose acknowledged messages. It requires file storage, one replica and `allow_atomic = false`. The
+    /// simulator cannot kill its server.
     pub persist_mode: PersistMode,
-    /// Number of replicas.
+    /// Raft replicas, one per server.
     #[schemars(range(min = 1, max = 5))]
     pub replicas: u8,
-    /// Discard policy when a limit is reached.
+    /// At a limit, drop the oldest messages or reject the new one (error 10077).
     pub discard: Discard,
-    /// Maximum number of messages retained.
+    /// Maximum messages retained. Default: no limit.
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub max_messages: Option<u64>,
-    /// Maximum bytes retained.
+    /// Maximum bytes retained. Default: no limit.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "1048576GiB"))]
     pub max_bytes: Option<Bytes>,
-    /// Maximum message size, including headers.
+    /// Maximum size of headers plus payload. A larger message is rejected (error 10054) without consuming a batch
+    /// sequence, so the next one causes a gap. Default: no limit.
     #[schemars(extend("x-minimum" = "1B", "x-maximum" = "64MiB"))]
     pub max_message_size: Option<Bytes>,
-    /// Maximum messages retained per subject.
+    /// Maximum messages retained per subject. Default: no limit.
     #[schemars(range(min = 1, max = 9_223_372_036_854_775_807_u64))]
     pub max_messages_per_subject: Option<u64>,
-    /// With `discard = "new"`, also reject messages at the per-subject limit.
+    /// Also reject at the per-subject limit. Requires `discard = "new"` and `max_messages_per_subject`.
     pub discard_new_per_subject: bool,
-    /// Deduplication window for message IDs.
+    /// How long message IDs are tracked. It must be at most `max_age`. Default: `"2m"`, or `max_age` if shorter.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "876000h"))]
     pub duplicate_window: Span,
-    /// Allow fast ingest batches.
+    /// Accept fast batches. Otherwise their first message gets error 10205.
     pub allow_batched: bool,
-    /// Allow atomic batches.
+    /// Accept atomic batches. Required by the atomic clients.
     pub allow_atomic: bool,
-    /// Disable publish acks. This also suppresses the first ack of a batch.
+    /// Disable publish replies. A fast batch then gets its first ack only after a ping.
     pub no_ack: bool,
-    /// Age at which messages expire; `"0s"` is unlimited. Live only.
+    /// Age at which messages expire. Also accepts `"7d"`, `"2w"` and `"1y"`. `"0s"` means no limit. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "876000h"))]
     pub max_age: Option<Span>,
-    /// Retention policy. Live only.
+    /// Keep messages, or remove them once all consumers, or one, have acknowledged them. Default: `"limits"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
-    /// Compression of file storage. Live only.
+    /// Compression of file storage. Default: `"none"`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compression: Option<Compression>,
-    /// The servers that may hold the stream. Existing servers only.
+    /// The servers that may hold the stream. Default: any server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
-    /// Other settings of the JetStream API, passed to the server as written. Live only.
+    /// Other JetStream settings, passed to the server as written, such as `{ deny_purge = true }`. `sources`, `mirror`
+    /// and `republish` are refused, since they affect other streams.
     #[serde(
         skip_serializing_if = "Map::is_empty",
         serialize_with = "crate::redact::messages::serialize_stream_extra"
     )]
     pub extra: Map<String, Value>,
-    /// Settings of the original stream that this one lacks, such as `"sources"`. The result warns that they were not
-    /// measured. `--stream-config` sets this key.
+    /// The settings of the original stream that this one lacks, such as `"sources"`. `--stream-config` sets this key,
+    /// and the result warns that they were not measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 0, max = 100), inner(length(min = 1, max = 100)))]
     pub omitted: Option<Vec<String>>,
@@ -329,11 +333,11 @@ pub enum Compression {
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct Placement {
-    /// The name of their cluster.
+    /// Cluster name. Default: any.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub cluster: Option<String>,
-    /// Tags that each server must have; `{stream}` expands to the stream index.
+    /// Tags that each server must have. `{stream}` expands to the index of the stream.
     #[schemars(length(min = 0, max = 100), inner(length(min = 1, max = 255)))]
     pub tags: Vec<String>,
 }

@@ -33,19 +33,18 @@ pub(crate) struct Shorthands {
 
 #[derive(Deserialize, JsonSchema)]
 struct FaultShorthand {
-    /// Repeats the fault at this interval, from start to start. Each repeat lasts as long as the first.
+    /// Repeats the fault at this interval. It must be longer than the fault.
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "720h"))]
     every: Option<Span>,
-    /// How often a fault with `every` occurs in all. By default it repeats until the publishers stop.
+    /// Number of occurrences, including the first. Default: until the publishers stop.
     #[schemars(range(min = 1, max = 1_000))]
     times: Option<u16>,
-    /// Makes the pauses between repeats exponentially distributed, with `every` as the mean interval. They depend on
-    /// the scenario's `seed` key.
+    /// Makes the intervals random, with `every` as their mean. Default: `false`.
     random: Option<bool>,
-    /// Selects a node of `[cluster]` by 0-based index.
+    /// Target node of a cluster, and so every stream on it. It must be below `nodes`.
     #[schemars(range(min = 0, max = 63))]
     node: Option<u8>,
-    /// Selects every node in this 0-based zone of `[cluster]`.
+    /// Targets every node in this zone of a cluster. It must be below `zones`.
     #[schemars(range(min = 0, max = 63))]
     zone: Option<u8>,
 }

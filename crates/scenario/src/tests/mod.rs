@@ -172,16 +172,16 @@ fn errors_name_location_problem_and_fix() {
         (
             "[server]\nrepaired = [\"ghostbatch\"]",
             "f.toml:5: server.repaired[0]: \"ghostbatch\" is not valid; did you mean \"ghost-batch\"? \
-             docs/scenarios.md lists all 44 values",
+             docs/reference/scenario.md lists all 44 values",
         ),
         (
             "[server]\ndefects = [\"zzz\"]",
-            "f.toml:5: server.defects[0]: \"zzz\" is not valid; docs/scenarios.md lists all 44 values",
+            "f.toml:5: server.defects[0]: \"zzz\" is not valid; docs/reference/scenario.md lists all 44 values",
         ),
         (
             "[server]\ndefects = \"store-twice\"",
             "f.toml:5: server.defects: \"store-twice\" is not a list in square brackets, where each item is one of the values that \
-             docs/scenarios.md lists",
+             docs/reference/scenario.md lists",
         ),
         (
             "[[faults]]",

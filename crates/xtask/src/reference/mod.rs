@@ -8,6 +8,7 @@ mod commands;
 mod fields;
 mod keys;
 mod markdown;
+mod order;
 mod schema;
 mod warnings;
 

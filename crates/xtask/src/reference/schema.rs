@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::markdown::{Page, prose};
+use super::order;
 
 /// A part of a schema, with the definitions that it may refer to.
 #[derive(Clone, Copy)]
@@ -44,12 +45,14 @@ impl<'a> Node<'a> {
         self.value["properties"].is_object()
     }
 
-    /// In alphabetical order.
+    /// In the order of their declaration.
     pub(super) fn properties(self) -> impl Iterator<Item = (&'a str, Self)> {
-        let properties = self.value["properties"].as_object().into_iter();
-        properties
-            .flat_map(Map::iter)
-            .map(move |(name, value)| (name.as_str(), self.at(value)))
+        let properties = &self.value["properties"];
+        let names = properties.as_object().into_iter().flat_map(Map::keys);
+        let names = order::as_declared(names.map(String::as_str).collect());
+        names
+            .into_iter()
+            .map(move |name| (name, self.at(&properties[name])))
     }
 
     pub(super) fn requires(self, property: &str) -> bool {

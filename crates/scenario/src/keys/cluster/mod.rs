@@ -23,23 +23,25 @@ const DIRTY_PERCENT: u64 = 20;
 #[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ClusterSettings {
-    /// Number of servers. By default there is one per replica, and at least one per zone.
+    /// Number of servers. Default: one per replica, and at least one per zone.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 64))]
     pub nodes: Option<u8>,
-    /// Cores of each node.
+    /// Physical cores of each node.
     #[schemars(range(min = 1, max = 1_024))]
     pub cores: u16,
-    /// Bandwidth of each node's network interface in each direction, shared by its clients and routes.
+    /// Bandwidth of each node's interface in each direction, shared by its clients and routes.
     #[schemars(extend("x-minimum" = "1Mbit/s", "x-maximum" = "1000Gbit/s"))]
     pub nic: BitRate,
-    /// The disk of each node: a preset, figures from a data sheet, or both, as in `"gp3,250MB/s"`.
+    /// The disk of each node: a preset, figures such as `"125MB/s,3000iops,1ms"`, or both.
     pub disk: DiskSpec,
-    /// Memory of each node, a fifth of which can hold unsynced writes. Default: 4 GiB per core.
+    /// Memory of each node. A fifth of it can hold unsynced writes, as with Linux's default `vm.dirty_ratio`. Default:
+    /// 4 GiB per core.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "16MiB", "x-maximum" = "64TiB"))]
     pub memory: Option<Bytes>,
-    /// Each server's `GOMAXPROCS`, which limits how many short syncs overlap. Default: its cores.
+    /// Each server's `GOMAXPROCS`, normally its vCPUs. It only limits how many short syncs overlap. Default: the node's
+    /// cores.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 2_048))]
     pub gomaxprocs: Option<u16>,
@@ -49,23 +51,24 @@ pub struct ClusterSettings {
     /// Round-trip time between nodes in different zones.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "10s"))]
     pub zone_rtt: Span,
-    /// Round-trip time between nodes in the same zone.
+    /// Round-trip time between nodes in one zone. Clients are `network.latency` from every node, which `--rtt` sets.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "10s"))]
     pub rtt: Span,
-    /// Speed of a core relative to the calibrated machine's; 2 halves every CPU cost.
+    /// Speed of a core relative to the calibrated machine's. 2 halves every CPU cost, also the clients'.
     #[schemars(range(min = 0.05, max = 20))]
     pub cpu_speed: f64,
-    /// Whether client connections use TLS.
+    /// Client connections use TLS. Routes do not.
     pub tls: bool,
-    /// Whether the page caches start full, so that a short run shows the rate that the disks sustain. Studies set it
-    /// by default.
+    /// The page caches are full when the first publisher starts, so that a short run shows the rate that the disks
+    /// sustain. Default: `false` in single runs, `true` in studies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub page_cache_full: Option<bool>,
-    /// Whether all nodes and publishers share the cores and the disk of node 0, as with `--local`.
+    /// All nodes and `cpu.client_threads` publisher threads share the cores and disk of node 0, as with `--local`.
+    /// Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
     /// Whether placement tags pin each stream to the emptiest nodes of different zones, as in the files that `plan`
-    /// writes. Otherwise the servers choose.
+    /// writes. Otherwise the servers choose. Default: `false`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pinned: bool,
     /// Nodes that differ from the rest.
@@ -101,25 +104,25 @@ impl Default for ClusterSettings {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NodeSettings {
-    /// 0-based index of the node.
+    /// The node that this table describes. It must be below `nodes`.
     #[schemars(range(min = 0, max = 63))]
     pub index: u8,
-    /// Its cores.
+    /// Its cores. Default: the cluster's.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_024))]
     pub cores: Option<u16>,
-    /// Its interface's bandwidth.
+    /// Its interface. Default: the cluster's.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1Mbit/s", "x-maximum" = "1000Gbit/s"))]
     pub nic: Option<BitRate>,
-    /// Its disk.
+    /// Its disk. Default: the cluster's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpec>,
-    /// Its memory.
+    /// Its memory. Default: the cluster's.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "16MiB", "x-maximum" = "64TiB"))]
     pub memory: Option<Bytes>,
-    /// 0-based index of its zone.
+    /// Its zone. It must be below `zones`. Default: `index` modulo `zones`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 63))]
     pub zone: Option<u8>,

@@ -1,0 +1,143 @@
+//! `tune` for async and sync publishers, and its comparison with fast ingest.
+
+use serde_json::Value;
+
+use crate::sandbox::Sandbox;
+
+fn json(command: &str, code: i32) -> Value {
+    let words: Vec<&str> = command.split_whitespace().chain(["--json"]).collect();
+    Sandbox::new().run(&words).expect(code).document()
+}
+
+/// The summary and the JSON of a tuning.
+fn tune(flags: &str, code: i32) -> (String, Value, Sandbox) {
+    let sandbox = Sandbox::new();
+    let command = format!("tune {flags} --out out");
+    let words: Vec<&str> = command.split_whitespace().collect();
+    let summary = sandbox.run(&words).expect(code).out;
+    let text = std::fs::read(sandbox.path("out/tune.json")).unwrap();
+    (summary, serde_json::from_slice(&text).unwrap(), sandbox)
+}
+
+fn number(value: &Value) -> f64 {
+    value
+        .as_f64()
+        .unwrap_or_else(|| panic!("{value} is no number"))
+}
+
+#[test]
+fn async_window_covers_twice_the_round_trip() {
+    let load = "--client async --size 128 --duration 1s --set warm_up=250ms";
+    let (summary, tuned, sandbox) = tune(&format!("{load} --rate 5k --rtt 10ms"), 0);
+    // By Little's law, 5,000 messages per second and 20 ms need 100 in flight.
+    let in_flight = number(&tuned["recommended"]["in_flight"]);
+    assert!((100.0..125.0).contains(&in_flight), "{summary}");
+    assert!(
+        summary.starts_with(&format!("Use in_flight = {in_flight}")),
+        "{summary}"
+    );
+    assert_eq!(tuned["recommended"]["flow"], Value::Null);
+    let slower = format!("sim {load} --rate 5k --rtt 20ms --seeds 101..103");
+    json(&format!("{slower} --in-flight {in_flight}"), 0);
+    json(
+        &format!("{slower} --in-flight {}", (0.7 * in_flight).round()),
+        1,
+    );
+
+    let fast = &tuned["fast_ingest"]["recommended"];
+    let setting = format!(
+        "flow = {}, outstanding_acks = {}",
+        fast["flow"], fast["outstanding_acks"]
+    );
+    assert!(
+        summary.contains(&format!("Fast ingest with {setting} would")),
+        "{summary}"
+    );
+    for chart in ["latency", "throughput", "switch"] {
+        assert!(
+            sandbox.path(&format!("out/tune-{chart}.svg")).exists(),
+            "{chart}"
+        );
+    }
+}
+
+#[test]
+fn comparison_matches_separate_runs() {
+    let load = "--publishers 2 --size 128 --replicas 3 --rate 4k --rtt 10ms --duration 1s --set warm_up=250ms";
+    let (summary, tuned, _) = tune(&format!("--client async {load}"), 0);
+    let switch = &tuned["fast_ingest"];
+    let (flow, acks) = (
+        &switch["recommended"]["flow"],
+        &switch["recommended"]["outstanding_acks"],
+    );
+    let in_flight = &tuned["recommended"]["in_flight"];
+    for (side, flags, window) in [
+        (
+            "before",
+            format!("--client async --in-flight {in_flight}"),
+            number(in_flight),
+        ),
+        (
+            "after",
+            format!("--flow {flow} --outstanding-acks {acks}"),
+            number(flow) * number(acks),
+        ),
+    ] {
+        let run = json(&format!("sim {load} {flags} --seed 50"), 0);
+        let ratio = number(&switch[side]["p99_ns"]) / number(&run["response_time_ns"]["p99"]);
+        assert!((0.85..1.15).contains(&ratio), "{side}: {summary}");
+        let share = number(&switch[side]["in_doubt_per_leader_change"]) / (2.0 * window);
+        assert!((0.3..=1.1).contains(&share), "{side}: {summary}");
+    }
+    let cpu = |side: &str| number(&switch[side]["server_cpu_ns_per_message"]);
+    assert!(cpu("after") < cpu("before"), "{summary}");
+}
+
+#[test]
+fn fast_ingest_can_lose_the_comparison() {
+    // The server grants at most 3 x 20 messages per round trip, which is 3,000 per second.
+    let flags =
+        "--client async --size 128 --rate 5k --rtt 20ms --duration 2s --set server.flow_total=20";
+    let (summary, tuned, _) = tune(flags, 0);
+    assert_eq!(tuned["fast_ingest"]["recommended"], Value::Null);
+    assert!(
+        summary.contains("Fast ingest is no alternative here"),
+        "{summary}"
+    );
+}
+
+#[test]
+fn sync_publishers_stay_if_they_keep_up() {
+    let load = "--client sync --rtt 5ms --duration 2s";
+    let (summary, tuned, _) = tune(&format!("{load} --rate 50"), 0);
+    assert!(summary.starts_with("Keep client = \"sync\""), "{summary}");
+    assert_eq!(tuned["recommended"]["sync"], true);
+    let (summary, tuned, _) = tune(&format!("{load} --rate 1k"), 0);
+    assert!(summary.starts_with("Publish asynchronously"), "{summary}");
+    assert_eq!(tuned["current"]["status"], "overloaded");
+}
+
+#[test]
+fn uploads_get_a_window_that_fits_the_queue() {
+    let (summary, tuned, _) = tune("example:object-store-uploads", 0);
+    assert_eq!(tuned["current"]["status"], "failed");
+    assert!(
+        summary.contains("Keep in_flight at or below 63"),
+        "{summary}"
+    );
+    for in_flight in [number(&tuned["recommended"]["in_flight"]), 63.0] {
+        let passing = "--set expect.verdict=pass --set expect.causes=[] --set expect.lost=0";
+        json(
+            &format!("sim example:object-store-uploads --in-flight {in_flight} {passing}"),
+            0,
+        );
+    }
+}
+
+#[test]
+fn clients_without_a_window_are_refused() {
+    let done = Sandbox::new()
+        .run(&["tune", "--client", "publish"])
+        .expect(2);
+    assert!(done.err.contains("no window to tune"), "{}", done.err);
+}
