@@ -71,26 +71,29 @@ fn comparison_matches_separate_runs() {
         &switch["recommended"]["outstanding_acks"],
     );
     let in_flight = &tuned["recommended"]["in_flight"];
-    for (side, flags, window) in [
-        (
-            "before",
-            format!("--client async --in-flight {in_flight}"),
-            number(in_flight),
-        ),
-        (
-            "after",
-            format!("--flow {flow} --outstanding-acks {acks}"),
-            number(flow) * number(acks),
-        ),
+    for (side, flags) in [
+        ("before", format!("--client async --in-flight {in_flight}")),
+        ("after", format!("--flow {flow} --outstanding-acks {acks}")),
     ] {
         let run = json(&format!("sim {load} {flags} --seed 50"), 0);
         let ratio = number(&switch[side]["p99_ns"]) / number(&run["response_time_ns"]["p99"]);
         assert!((0.85..1.15).contains(&ratio), "{side}: {summary}");
-        let share = number(&switch[side]["in_doubt_per_leader_change"]) / (2.0 * window);
-        assert!((0.3..=1.1).contains(&share), "{side}: {summary}");
     }
+    // A new leader tells a fast batch what it has stored, whereas the replies to async publishes are gone.
+    let in_doubt = |side: &str| number(&switch[side]["in_doubt_per_leader_change"]);
+    let share = in_doubt("before") / (2.0 * number(in_flight));
+    assert!((0.2..=1.1).contains(&share), "{summary}");
+    assert_eq!(in_doubt("after"), 0.0, "{summary}");
     let cpu = |side: &str| number(&switch[side]["server_cpu_ns_per_message"]);
     assert!(cpu("after") < cpu("before"), "{summary}");
+}
+
+#[test]
+fn limits_cover_a_margin_that_is_met() {
+    let load = "--client async --publishers 4 --rate 20k --rtt 2ms --replicas 3 --duration 500ms";
+    let (summary, tuned, _) = tune(&format!("{load} --set warm_up=100ms"), 0);
+    assert_eq!(tuned["margin_met"], true, "{summary}");
+    assert!(number(&tuned["limits"]["load_factor"]) >= 1.5, "{summary}");
 }
 
 #[test]

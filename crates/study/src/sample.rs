@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tidegate_model::batch::plain;
 use tidegate_observe::measure::{BatchOutcome, Distribution, NodeUsage};
 use tidegate_report::text::{count, error_code, short};
 use tidegate_report::{Column, RunReport, RunResult, Verdict, Warning};
@@ -290,7 +291,8 @@ fn errors(result: &RunResult) -> Vec<u16> {
         .keys()
         .copied()
         .chain(endings.map(|ending| ending.code));
-    let codes: std::collections::BTreeSet<u16> = codes.filter(|code| *code != 0).collect();
+    let from_servers = codes.filter(|code| ![0, plain::STALLED].contains(code));
+    let codes: std::collections::BTreeSet<u16> = from_servers.collect();
     codes.into_iter().collect()
 }
 

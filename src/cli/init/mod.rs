@@ -42,7 +42,7 @@ const EMBEDDED: &[Example] = embed! {
     ".": ["starter"],
     "../../../sims/nats": [
         "quickstart", "window-of-one", "rust-window-of-one", "reject-the-window", "lost-first-ack",
-        "lost-flow-ack", "gap-fail", "gap-ok", "bug-false-gap", "api-under-load",
+        "lost-flow-ack", "gap-fail", "gap-ok", "bug-false-gap", "api-under-load", "object-store-uploads",
     ],
     "../../../sims/pulsar": ["pip-493", "fm-04-hold-instead-of-return"],
     "../../../workloads": [

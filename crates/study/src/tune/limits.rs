@@ -50,9 +50,9 @@ pub(super) struct Limits {
     /// Whether nothing failed, for the load and for the round trip.
     #[serde(skip)]
     pub(super) is_open: [bool; 2],
-    /// Whether a run with another seed was overloaded within the margin.
+    /// The part of the margin that did not hold on other seeds, or in the long run.
     #[serde(skip)]
-    pub(super) refutes_margin: bool,
+    pub(super) lacks_margin: Option<Stress>,
 }
 
 /// A run in which a setting that had passed its repeats failed under the stated conditions.
@@ -211,6 +211,11 @@ impl Search {
         Ok(())
     }
 
+    /// Whether a setting with these confirmed limits has the whole margin that was asked for.
+    pub(super) fn has_margin(&self, limits: Option<Limits>) -> bool {
+        self.required == self.wanted && limits.is_some_and(|it| it.lacks_margin.is_none())
+    }
+
     /// Confirms the best setting on fresh seeds: an open loop at its limits, and a closed loop, which has none, as it is.
     pub(super) fn verdict(
         &self,
@@ -243,7 +248,7 @@ impl Search {
             round_trip_ns: None,
             bound_by_slo: load.is_bound_by_slo,
             is_open: [load.is_open, false],
-            refutes_margin: load.refutes_margin,
+            lacks_margin: load.refutes_margin.then_some(Stress::Load),
         };
         if self.can_delay {
             let limit = match self.limit(evaluator, best, Stress::RoundTrip, round_trip_reach)? {
@@ -253,7 +258,9 @@ impl Search {
             limits.round_trip_ns = Some(round_down(self.round_trip.nanoseconds(limit.factor)));
             limits.bound_by_slo |= limit.is_bound_by_slo;
             limits.is_open[1] = limit.is_open;
-            limits.refutes_margin |= limit.refutes_margin;
+            if limit.refutes_margin {
+                limits.lacks_margin.get_or_insert(Stress::RoundTrip);
+            }
         }
         Ok(Verdict::Confirmed(Some(limits)))
     }
@@ -286,7 +293,7 @@ impl Search {
             screening_seeds: if is_thorough { SCREENING_SEEDS } else { 1 },
             long_run: is_thorough && workload::is_steady(&self.scenario.config),
             guard_band: true,
-            stop_early_above: self.required.factor(stress),
+            stop_early_above: GUARD * self.required.factor(stress),
             ..LimitSearch::at(edge.factor, &self.scenario, self.repeats)
         };
         let scenario = |check: Check| {
@@ -304,11 +311,18 @@ impl Search {
             .map(|(_, sample)| sample.status)
             .max()
             .unwrap_or_default();
+        let is_bound_by_slo = misses_slo_within_margin || worst_within_margin == Status::MissesSlo;
+        // The margin is about carrying the load. The SLO applies only as stated.
+        let has_overloaded = log
+            .iter()
+            .any(|(_, sample)| sample.status > Status::MissesSlo);
+        let falls_short =
+            limit.value < self.required.factor(stress) && has_overloaded && !is_bound_by_slo;
         Ok(Verdict::Confirmed(StressLimit {
             factor: limit.value,
             is_open: limit.unguarded == furthest,
-            is_bound_by_slo: misses_slo_within_margin || worst_within_margin == Status::MissesSlo,
-            refutes_margin: worst_within_margin > Status::MissesSlo,
+            is_bound_by_slo,
+            refutes_margin: falls_short || worst_within_margin > Status::MissesSlo,
         }))
     }
 }

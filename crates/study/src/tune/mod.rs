@@ -215,7 +215,13 @@ impl Review {
                     self.confirmed = Some(best.setting);
                     self.limits = limits;
                     self.with_two_acks = with_two_acks;
-                    break;
+                    // A somewhat larger async window costs no latency, so it is worth another attempt.
+                    match limits.and_then(|limits| limits.lacks_margin) {
+                        Some(stress) if !search.is_fast() => {
+                            search.deny_margin(evaluator, best.setting, stress)?;
+                        }
+                        _ => break,
+                    }
                 }
                 Verdict::Refuted(refutation) => {
                     self.refuted.get_or_insert(refutation.setting);
@@ -300,6 +306,7 @@ fn prepare(
         wanted,
         required: wanted,
         needs_headroom: margin.factor(Stress::Load) >= 1.0 + HEADROOM,
+        tries_one_ack: true,
         round_trip: RoundTrip::new(&scenario, 0.0, evaluator.is_live()),
         can_delay,
         is_predictable: !evaluator.is_live()
@@ -421,8 +428,7 @@ impl Tuning {
         let best = confirmed.map(|setting| &search.candidates[&setting]);
         let refuted = review.refuted.map(|setting| &search.candidates[&setting]);
         let limits = review.limits.filter(|_| best.is_some());
-        let has_margin =
-            search.required == search.wanted && limits.is_some_and(|it| !it.refutes_margin);
+        let has_margin = search.has_margin(limits);
         let [current, default] = search.baselines.map(|setting| {
             let candidate = search.candidates.get(&setting)?.clone();
             // The figures of a run that stalled or failed cover only the part that worked.

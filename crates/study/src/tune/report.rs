@@ -83,9 +83,7 @@ impl Study for Tuning {
             .push(self.table("All settings", self.candidates.iter()));
         document.charts = self.charts();
         if let Some(switch) = &self.fast_ingest {
-            let best = switch.recommended.as_ref();
-            let setting = best.map(|best| self.describe(best.setting));
-            document.details.push(switch.verdict(setting.as_deref()));
+            document.details.extend(switch.sentences());
             document.tables.extend(switch.table());
             document.charts.extend(switch.chart(&self.header));
         }

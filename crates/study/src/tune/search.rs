@@ -42,6 +42,8 @@ pub(super) struct Search {
     /// The same, or the widest margin that a setting has.
     pub(super) required: Margin,
     pub(super) needs_headroom: bool,
+    /// Whether one outstanding ack is tried, although it stalls some clients.
+    pub(super) tries_one_ack: bool,
     pub(super) round_trip: RoundTrip,
     /// Whether the round trip can be lengthened, which existing servers do not allow.
     pub(super) can_delay: bool,
@@ -76,6 +78,12 @@ impl Search {
         workload::has_disruptions(&self.scenario.config)
     }
 
+    fn windows_of_size(&self, size: u16) -> Vec<Setting> {
+        let mut settings = self.template.windows_of_size(size);
+        settings.retain(|one| self.tries_one_ack || one.window.outstanding_acks() != Some(1));
+        settings
+    }
+
     pub(super) fn fastest_ack_ns(&self) -> f64 {
         let samples = self.candidates.values().flat_map(|one| &one.samples);
         let fastest = samples
@@ -105,8 +113,9 @@ impl Search {
 
     pub(super) fn run(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
         let sizes = self.sizes.iter();
-        let grid = sizes.flat_map(|size| self.template.windows_of_size(*size));
-        self.survey(evaluator, &grid.chain(self.baselines).collect())?;
+        let grid = sizes.flat_map(|size| self.windows_of_size(*size));
+        let settings = grid.chain(self.baselines).collect();
+        self.survey(evaluator, &settings)?;
         self.refine(evaluator)?;
         self.confirm_finalists(evaluator)?;
         if self.best().is_none() && self.drop_margin() {
@@ -124,7 +133,7 @@ impl Search {
         }
         if let Some(best) = self.best() {
             // Completes the heat map's column, and shows what the other ack counts cost.
-            let column = self.template.windows_of_size(best.setting.window.size());
+            let column = self.windows_of_size(best.setting.window.size());
             self.measure(evaluator, &column.into_iter().collect(), 1)?;
             while self.test_headroom(evaluator, &self.leaders())? {}
         }
@@ -221,6 +230,23 @@ impl Search {
         Ok(())
     }
 
+    /// Rules out a setting that passed its test of the margin by luck, and repeats the next finalists.
+    pub(super) fn deny_margin(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        setting: Setting,
+        stress: Stress,
+    ) -> Result<(), StudyError> {
+        // A window of nearly the same size would fare no better.
+        let too_small = f64::from(setting.window.size()) * IN_FLIGHT_RESOLUTION;
+        for one in self.candidates.values_mut() {
+            if f64::from(one.setting.window.size()) <= too_small {
+                (one.has_margin, one.fails_under) = (Some(false), Some(stress));
+            }
+        }
+        self.confirm_finalists(evaluator)
+    }
+
     /// For when the few settings with a margin do not hold up. Returns whether that admits any other.
     pub(super) fn drop_margin(&mut self) -> bool {
         let admits_more = self
@@ -266,7 +292,7 @@ impl Search {
             .accepted()
             .next()
             .map_or(f64::INFINITY, |best| best.p99() * CONTENDER_FACTOR);
-        let kinds = self.template.windows_of_size(1);
+        let kinds = self.windows_of_size(1);
         let leaders = kinds.iter().filter_map(|kind| {
             let mut order = ranking.order.iter().copied();
             order.find(|one| {

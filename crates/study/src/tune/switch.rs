@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use tidegate_core::units::Span;
 use tidegate_report::chart::{Chart, Plot, Scale, Unit};
 use tidegate_report::text::{count, percent};
 use tidegate_scenario::{ClientKind, Spec};
@@ -9,7 +10,7 @@ use tidegate_scenario::{ClientKind, Spec};
 use super::limits::Limits;
 use super::ranking::Candidate;
 use super::search::Search;
-use super::setting::Setting;
+use super::setting::{ACK_TIMEOUTS, PING_INTERVALS, Setting};
 use super::{Margin, Review, prepare};
 use crate::document::{Table, change, nanoseconds, or_dash, rate};
 use crate::estimate::Estimate;
@@ -27,6 +28,8 @@ pub(super) struct Switch {
     pub(super) recommended: Option<Candidate>,
     /// Up to where it holds. Null for a closed loop.
     pub(super) limits: Option<Limits>,
+    /// Whether it has the margin. Null for a closed loop, or without such a setting.
+    margin_met: Option<bool>,
     /// Why there is no such setting.
     problem: Option<String>,
     /// The figures with the recommended window of the present client. Null if none is recommended.
@@ -129,18 +132,35 @@ impl Switch {
         Ok(Self {
             recommended: Some(search.candidates[&setting].clone()),
             limits: review.limits,
+            margin_met: search
+                .is_open_loop()
+                .then(|| search.has_margin(review.limits)),
             before,
             after: Some(Figures::of(&search, setting)),
             ..Self::default()
         })
     }
 
-    /// The answer to "should I switch?". `setting` describes the recommended fast-ingest setting.
-    pub(super) fn verdict(&self, setting: Option<&str>) -> String {
-        let Some(setting) = setting else {
+    /// The answer to "should I switch?".
+    pub(super) fn sentences(&self) -> Vec<String> {
+        let Some(best) = &self.recommended else {
             let problem = self.problem.as_deref().unwrap_or_default();
-            return format!("Fast ingest is no alternative here: {problem}.");
+            return vec![format!("Fast ingest is no alternative here: {problem}.")];
         };
+        let mut sentences = vec![self.verdict(&best.setting.window.keys())];
+        if let Some(ping) = best.setting.ping_interval {
+            let timeout = best.setting.ack_timeout;
+            sentences.push(format!(
+                "That assumes ack_timeout = \"{timeout}\" and ping_interval = \"{ping}\", with which it outlasts an election."
+            ));
+        }
+        if self.margin_met == Some(false) {
+            sentences.push("No fast-ingest setting has the whole margin.".to_owned());
+        }
+        sentences
+    }
+
+    fn verdict(&self, setting: &str) -> String {
         let subject = if self.is_prediction {
             format!("In the simulator, fast ingest with {setting}")
         } else {
@@ -195,7 +215,7 @@ impl Switch {
             let change = or_dash(self.ratio(metric), |ratio| change(ratio - 1.0));
             vec![metric.name.to_owned(), before, after, change]
         });
-        let headings = ["", "without batches", "fast ingest", "change"];
+        let headings = ["", "async or sync", "fast ingest", "change"];
         Some(Table::new("Switching to fast ingest", &headings, rows))
     }
 
@@ -208,12 +228,12 @@ impl Switch {
             return None;
         }
         let mut plot = Plot::new(
-            header.caption("switch", "Fast ingest against publishing without batches"),
+            header.caption("switch", "Fast ingest against async or sync publishing"),
             Scale::categories("", names.iter().map(|&name| name.to_owned()).collect()),
-            Scale::linear("share of the figure without batches", Unit::Fraction),
+            Scale::linear("share of the async or sync figure", Unit::Fraction),
         );
         plot.grouped_bars(&[
-            ("without batches", vec![Some(1.0); names.len()]),
+            ("async or sync", vec![Some(1.0); names.len()]),
             ("fast ingest", ratios.into_iter().map(Some).collect()),
         ]);
         Some(plot.chart())
@@ -231,6 +251,7 @@ fn tune_fast_ingest(
     let scenario = with_fast_ingest(evaluator.scenario);
     evaluator.check(&scenario)?;
     let mut search = prepare(evaluator, &scenario, margin)?;
+    search.tries_one_ack = false;
     evaluator.runner.revise(super::forecast(&search).runs);
     search.run(evaluator)?;
     let mut review = Review::default();
@@ -241,16 +262,22 @@ fn tune_fast_ingest(
     Ok((search, review))
 }
 
-/// The same load from fast-ingest publishers that carry on after a leader change, as async ones do.
+/// The same load from fast-ingest publishers that carry on after a leader change, as async ones do. Their timers outlast
+/// an election, so that the new leader can report what it has stored.
 fn with_fast_ingest(scenario: &Spec) -> Spec {
     let mut fast = scenario.clone();
     fast.config.stream.allow_batched = true;
+    let is_replicated = fast.config.stream.replicas > 1;
     let groups = fast.config.publishers.iter_mut();
     for group in groups.filter(|group| group.client.is_plain()) {
         group.client = ClientKind::Core;
         group.retry_no_responders = Some(true);
         (group.in_flight, group.in_flight_mode, group.stall_wait) = (None, None, None);
         (group.retry_attempts, group.retry_wait) = (None, None);
+        if is_replicated {
+            group.ack_timeout = group.ack_timeout.max(Span(ACK_TIMEOUTS[2]));
+            group.ping_interval = Some(Span(PING_INTERVALS[0]));
+        }
     }
     fast
 }
