@@ -7,6 +7,7 @@
 //! 2. [`conclude`] regenerates the smallest cases of each cause, shrinks them, and returns a
 //!    [`Report`] with a scenario for each.
 
+mod baseline;
 mod chunked;
 mod huntable;
 mod limits;
@@ -18,13 +19,14 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
+pub use baseline::{Baseline, BaselineComparison, Subject};
 pub use chunked::ChunkedSearch;
 pub use huntable::{Huntable, Writer};
 pub use limits::Limits;
 pub use report::{Confirmed, Coverage, FilteredCause, Finding, Report};
 pub use search::search;
 pub use shrink::{conclude, smaller};
-pub use space::{Problem, Reproduction, SHRINK_TIME, Size, Space, Trial};
+pub use space::{KnownBug, Problem, Reproduction, SHRINK_TIME, Size, Space, Trial};
 pub use tally::Tally;
 
 /// Searches `space` and shrinks the findings.

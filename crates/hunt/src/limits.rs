@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::Problem;
+use crate::{Baseline, Problem};
 
 const DEFAULT_BUDGET: Duration = Duration::from_secs(60);
 
@@ -19,6 +19,7 @@ type Progress = dyn Fn(&[Problem]) + Send + Sync;
 pub struct Limits {
     pub(crate) seeds: Option<RangeInclusive<u64>>,
     causes: Vec<String>,
+    pub(crate) baseline: Option<Baseline>,
     budget: Option<Duration>,
     jobs: Option<NonZero<usize>>,
     stop: Arc<AtomicBool>,
@@ -29,6 +30,12 @@ impl Limits {
     /// Checks these seeds, with no time limit unless a [`budget`](Self::budget) is set.
     pub fn seeds(mut self, seeds: RangeInclusive<u64>) -> Self {
         self.seeds = Some(seeds);
+        self
+    }
+
+    /// Lists the causes of `baseline` as known instead of shrinking them into findings.
+    pub fn baseline(mut self, baseline: Baseline) -> Self {
+        self.baseline = Some(baseline);
         self
     }
 

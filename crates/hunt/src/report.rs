@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Tally;
 use crate::tally::Group;
+use crate::{BaselineComparison, KnownBug, Subject, Tally};
 
 /// The result of a hunt. `Display` renders it for a terminal or a failed test.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,13 +21,19 @@ pub struct Report {
     pub partial: bool,
     /// For a clean hunt, the upper 95% confidence bound on the probability that a seed fails.
     pub failure_rate_below: Option<f64>,
-    /// One finding per cause, smallest first.
+    /// One finding per cause, smallest first. With a baseline, only the new causes.
     pub findings: Vec<Finding>,
     /// The causes that were found but did not match the filter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filtered: Vec<FilteredCause>,
     /// How often each protocol state was reached.
     pub coverage: Vec<Coverage>,
+    /// What was hunted, if the command line recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<Subject>,
+    /// The comparison with an earlier hunt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<BaselineComparison>,
 }
 
 /// One cause of failure, with a shrunk scenario that reproduces it.
@@ -40,6 +46,12 @@ pub struct Finding {
     pub id: String,
     /// The cause in one sentence.
     pub cause: String,
+    /// The bug of the program's client package that explains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_bug: Option<KnownBug>,
+    /// Tells unrelated failures with the same ID apart, such as crashes with different messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<String>,
     /// The path of the scenario, once it is saved.
     pub file: Option<String>,
     /// The number of faults in the scenario.
@@ -108,6 +120,12 @@ pub struct FilteredCause {
     pub seed: u64,
     /// The number of seeds that failed with this cause.
     pub occurrences: u64,
+    /// The bug of the program's client package that explains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_bug: Option<KnownBug>,
+    /// Tells unrelated failures with the same ID apart, such as crashes with different messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<String>,
 }
 
 /// How often a protocol state was reached.
@@ -127,15 +145,7 @@ impl Report {
         mut findings: Vec<Finding>,
         filtered: &[&Group],
     ) -> Self {
-        let filtered = filtered.iter().filter_map(|group| {
-            let example = group.examples.first()?;
-            Some(FilteredCause {
-                kind: example.problem.kind.clone(),
-                id: example.problem.id.clone(),
-                seed: example.seed,
-                occurrences: group.occurrences,
-            })
-        });
+        let filtered = filtered.iter().filter_map(|group| group.summary());
         findings
             .sort_by_cached_key(|one| (one.faults, one.messages, one.kind.clone(), one.id.clone()));
         let counts = tally.reached.iter().copied().chain(std::iter::repeat(0));
@@ -154,6 +164,8 @@ impl Report {
             findings,
             filtered: filtered.collect(),
             coverage: coverage.collect(),
+            subject: None,
+            baseline: None,
         }
     }
 
@@ -181,9 +193,13 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = match self.baseline {
+            Some(_) => "new finding",
+            None => "finding",
+        };
         match self.findings.len() {
-            0 => write!(f, "No findings")?,
-            count => write!(f, "{}", counted(count as u64, "finding"))?,
+            0 => write!(f, "No {noun}s")?,
+            count => write!(f, "{}", counted(count as u64, noun))?,
         }
         if !self.filtered.is_empty() {
             write!(f, " with the selected causes")?;
@@ -208,15 +224,48 @@ impl fmt::Display for Report {
         }
         for other in &self.filtered {
             let seeds = counted(other.occurrences, "seed");
-            writeln!(f, "{seeds:>16}  {}: {}", other.kind, other.id)?;
+            writeln!(f, "{seeds:>16}  {other}")?;
+        }
+        if let Some(baseline) = &self.baseline {
+            write!(f, "{baseline}")?;
         }
         self.write_coverage(f)
+    }
+}
+
+impl Finding {
+    /// The finding without its scenario.
+    pub fn summary(&self) -> FilteredCause {
+        FilteredCause {
+            kind: self.kind.clone(),
+            id: self.id.clone(),
+            seed: self.seed,
+            occurrences: self.occurrences,
+            known_bug: self.known_bug.clone(),
+            signature: self.signature.clone(),
+        }
+    }
+}
+
+impl fmt::Display for FilteredCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.kind, self.id)?;
+        if let Some(signature) = &self.signature {
+            write!(f, " ({signature})")?;
+        }
+        if let Some(bug) = &self.known_bug {
+            write!(f, " (known bug in {} {})", bug.package, bug.version)?;
+        }
+        Ok(())
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}: {}\n  {}", self.kind, self.id, self.cause)?;
+        if let Some(bug) = &self.known_bug {
+            writeln!(f, "  {bug}")?;
+        }
         if self.timing_dependent {
             writeln!(f, "  A race: other seeds or latencies may not trigger it.")?;
         }
@@ -246,7 +295,7 @@ impl fmt::Display for Finding {
 }
 
 /// Formats `1 seed` or `12,000 seeds`.
-fn counted(count: u64, noun: &str) -> String {
+pub(crate) fn counted(count: u64, noun: &str) -> String {
     let mut digits = count.to_string();
     for position in (1..digits.len().saturating_sub(2)).rev().step_by(3) {
         digits.insert(position, ',');

@@ -21,13 +21,22 @@ pub fn conclude<S: Space>(space: &S, tally: &Tally, limits: &Limits) -> Report {
         let mut examples = group.examples.iter();
         examples.any(|example| limits.selects(&example.problem))
     });
+    let (known, groups): (Vec<&Group>, Vec<&Group>) = groups.into_iter().partition(|group| {
+        let baseline = limits.baseline.as_ref().zip(group.summary());
+        baseline.is_some_and(|(baseline, cause)| baseline.covers(&cause))
+    });
     let taken = AtomicUsize::new(0);
     let findings = limits.in_parallel(|| {
         std::iter::from_fn(|| groups.get(taken.fetch_add(1, Ordering::Relaxed)))
             .filter_map(|group| finding(space, group))
             .collect::<Vec<_>>()
     });
-    Report::new(space.states(), tally, findings.concat(), &others)
+    let mut report = Report::new(space.states(), tally, findings.concat(), &others);
+    if let Some(baseline) = &limits.baseline {
+        let known = known.iter().filter_map(|group| group.summary()).collect();
+        report.baseline = Some(baseline.compare(known, &report));
+    }
+    report
 }
 
 fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
@@ -60,6 +69,8 @@ fn finding<S: Space>(space: &S, group: &Group) -> Option<Finding> {
         kind: problem.kind,
         id: problem.id,
         cause: problem.cause,
+        known_bug: problem.known_bug,
+        signature: problem.signature,
         file: None,
         faults: size.faults,
         messages: size.messages,

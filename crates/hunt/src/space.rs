@@ -67,7 +67,7 @@ impl Trial {
         self.reached |= 1 << state;
     }
 
-    /// Records a problem, unless one with the same kind and ID is already recorded.
+    /// Records a problem, unless one with the same identity is already recorded.
     pub fn report(&mut self, problem: Problem) {
         if self.find(&problem).is_none() {
             self.problems.push(problem);
@@ -79,11 +79,11 @@ impl Trial {
         &self.problems
     }
 
-    /// The recorded problem with the same kind and ID as `like`.
+    /// The recorded problem with the same identity as `like`.
     pub fn find(&self, like: &Problem) -> Option<&Problem> {
         self.problems
             .iter()
-            .find(|problem| problem.kind == like.kind && problem.id == like.id)
+            .find(|problem| problem.key() == like.key())
     }
 
     /// Checks a case, turning a panic into a problem.
@@ -104,7 +104,7 @@ pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// A failure in one run. Problems with the same kind and ID form one finding.
+/// A failure in one run. Problems that differ only in `cause` form one finding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
@@ -114,6 +114,45 @@ pub struct Problem {
     pub id: String,
     /// The cause in one sentence.
     pub cause: String,
+    /// The bug of a client package that explains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_bug: Option<KnownBug>,
+    /// Tells unrelated failures with the same ID apart, such as crashes with different messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<String>,
+}
+
+/// A known bug of the client package that a program uses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KnownBug {
+    /// The name of the package.
+    pub package: String,
+    /// The version that the program loaded.
+    pub version: String,
+    /// What an application can do about it.
+    pub workaround: String,
+}
+
+impl KnownBug {
+    /// Creates the label.
+    pub fn new(package: &str, version: &str, workaround: &str) -> Self {
+        Self {
+            package: package.to_owned(),
+            version: version.to_owned(),
+            workaround: workaround.to_owned(),
+        }
+    }
+}
+
+impl std::fmt::Display for KnownBug {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "Known bug in {} {}. Workaround: {}.",
+            self.package, self.version, self.workaround
+        )
+    }
 }
 
 impl Problem {
@@ -126,7 +165,21 @@ impl Problem {
             kind: kind.into(),
             id: id.into(),
             cause: cause.into(),
+            known_bug: None,
+            signature: None,
         }
+    }
+
+    /// What the problems of one finding have in common.
+    pub fn key(&self) -> String {
+        let mut key = format!("{} {}", self.kind, self.id);
+        if let Some(bug) = &self.known_bug {
+            key += &format!(" in {} {}", bug.package, bug.version);
+        }
+        if let Some(signature) = &self.signature {
+            key += &format!(" with {signature}");
+        }
+        key
     }
 
     /// Creates a problem whose ID is the first words of `message`, without those that have digits.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Problem, Size, Trial};
+use crate::{FilteredCause, Problem, Size, Trial};
 
 /// Examples kept per cause. Shrinking finds a local minimum, so several starting points do better.
 const EXAMPLES: usize = 8;
@@ -22,7 +22,7 @@ pub struct Tally {
     pub(crate) partial: bool,
     /// The number of seeds that reached each state.
     pub(crate) reached: Vec<u64>,
-    /// Keyed by kind and ID.
+    /// Keyed by [`Problem::key`].
     pub(crate) groups: BTreeMap<String, Group>,
 }
 
@@ -42,6 +42,19 @@ pub(crate) struct Example {
 }
 
 impl Group {
+    /// The cause with its smallest case.
+    pub(crate) fn summary(&self) -> Option<FilteredCause> {
+        let Example { seed, problem, .. } = self.examples.first()?;
+        Some(FilteredCause {
+            kind: problem.kind.clone(),
+            id: problem.id.clone(),
+            seed: *seed,
+            occurrences: self.occurrences,
+            known_bug: problem.known_bug.clone(),
+            signature: problem.signature.clone(),
+        })
+    }
+
     fn add(&mut self, occurrences: u64, examples: impl IntoIterator<Item = Example>) {
         self.occurrences += occurrences;
         self.examples.extend(examples);
@@ -81,8 +94,7 @@ impl Tally {
         let states = u64::BITS - trial.reached.leading_zeros();
         self.add_reached((0..states).map(|state| (trial.reached >> state) & 1));
         for problem in trial.problems {
-            let key = format!("{} {}", problem.kind, problem.id);
-            self.groups.entry(key).or_default().add(
+            self.groups.entry(problem.key()).or_default().add(
                 1,
                 [Example {
                     size,
