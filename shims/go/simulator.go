@@ -41,6 +41,8 @@ type simulator struct {
 	hasSentTime bool
 	connections []*connection
 	lastID      int
+	// source is the package that the last reported call returned from.
+	source string
 }
 
 // turn is the content of the frames that start one.

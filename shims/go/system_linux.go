@@ -21,7 +21,8 @@ func write(file *os.File, text string) error {
 	return nil
 }
 
-// confine makes the kernel end the process with SIGSYS if it opens a socket or starts a subprocess.
+// confine makes the kernel send SIGSYS if the process opens a socket or starts a subprocess. For a socket, the runtime
+// prints the stack before it exits.
 func confine() {
 	const (
 		load   = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
@@ -37,7 +38,7 @@ func confine() {
 		{Code: equals, K: unix.SYS_CLONE, Jf: 3},
 		{Code: load, K: firstArgument},
 		{Code: hasBit, K: unix.CLONE_THREAD, Jt: 1},
-		{Code: result, K: unix.SECCOMP_RET_KILL_PROCESS},
+		{Code: result, K: unix.SECCOMP_RET_TRAP},
 		{Code: result, K: unix.SECCOMP_RET_ALLOW},
 	}
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}

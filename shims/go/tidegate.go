@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,6 +127,12 @@ func Report(call Call, count uint64, err error, batchID string) {
 
 // ReportKind is like [Report], with the kind of the error. It is ignored if it is empty or err is nil.
 func ReportKind(call Call, count uint64, err error, batchID string, kind Kind) {
+	ReportFrom("", call, count, err, batchID, kind)
+}
+
+// ReportFrom is like [ReportKind], for a wrapper that passes on the results of a client package unchanged. The source is
+// the module path and version of that package, separated by a space. A hunt then recognises its known bugs.
+func ReportFrom(source string, call Call, count uint64, err error, batchID string, kind Kind) {
 	if active == nil {
 		return
 	}
@@ -139,5 +146,9 @@ func ReportKind(call Call, count uint64, err error, batchID string, kind Kind) {
 	}
 	active.lock()
 	defer active.mutex.Unlock()
+	if source != active.source {
+		active.source = source
+		active.send(strings.TrimSpace("PACKAGE "+source) + "\n")
+	}
 	active.send(fmt.Sprintf("%s %d\n%s", line, len(text), text))
 }

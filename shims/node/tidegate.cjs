@@ -8,6 +8,7 @@ const { AsyncResource } = require("node:async_hooks");
 const fs = require("node:fs");
 const Module = require("node:module");
 const net = require("node:net");
+const { join } = require("node:path");
 const timers = require("node:timers");
 
 const VERSION = 1;
@@ -17,7 +18,18 @@ const MAX_DELAY_MS = 2 ** 31 - 1;
 /** The port in NATS_URL, and the default port of NATS. */
 const SIMULATED_PORTS = [1, 4222];
 /** These start the program under test, and run in real time. */
-const LAUNCHERS = /(^|\/)(npm|npx|pnpm|yarn|corepack)(-cli)?(\.c?js)?$/;
+const LAUNCHERS = /(^|\/)((npm|npx|pnpm|yarn|corepack)(-cli)?(\.c?js)?|\.?bin\/tsx|tsx\/dist\/cli\.mjs)$/;
+/** The socket through which tsx's launcher forwards signals. The program runs without it. */
+const TSX_PIPE = /\/tsx-[^/]+\/\d+\.pipe$/;
+/**
+ * The packages whose threads and subprocesses run for real: tsx's compiler, and the transport of pino. They keep the
+ * event loop alive or block while the program depends on them, so their work takes no simulated time.
+ */
+const HELPERS = /\/node_modules\/(esbuild|thread-stream)\//;
+/** The remedy for what a simulation can do without. */
+const SKIP = "skip that when TIDEGATE_SCENARIO is set";
+/** Enough to reach the application through the frames of a library. */
+const STACK_DEPTH = 50;
 
 /** Fewer iterations of the event loop between two waits are ordinary work, which takes no time. */
 const FREE_ITERATIONS = 1000;
@@ -94,11 +106,42 @@ function replace(target, properties) {
 }
 
 /**
+ * The file and line of the calls on the stack, innermost first, except those in this file.
+ * @param {number} depth
+ */
+function callers(depth) {
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = depth;
+  const { stack } = new Error();
+  Error.stackTraceLimit = stackTraceLimit;
+  const frames = String(stack).matchAll(/^ +at (?:async )?(?:.*? \()?(?:file:\/\/)?(.+?:\d+):\d+\)?$/gm);
+  const places = Array.from(frames, ([, place = ""]) => place);
+  return places.filter((place) => !place.startsWith(__filename));
+}
+
+/** A helper has started a thread. Until then, no timer needs to be traced to its caller. */
+let hasHelper = false;
+
+/** Whether one of {@link HELPERS} made the current call, or Node.js to wait for its thread of module hooks. */
+function isCalledByHelper() {
+  // The frames of this file and of Node.js come first.
+  const depth = 8;
+  const places = callers(depth);
+  if (places[0]?.startsWith("node:internal/modules/esm/hooks:")) return true;
+  return HELPERS.test(places.find((place) => !place.startsWith("node:")) ?? "");
+}
+
+/**
  * Ends the run. An exception would let the program carry on.
  * @param {string} what
+ * @param {string} remedy
  */
-function escaped(what) {
-  channel.send("ESCAPE", Buffer.from(what));
+function escaped(what, remedy) {
+  const places = callers(STACK_DEPTH).filter((place) => !place.startsWith("node:"));
+  const [caller] = places;
+  const own = places.find((place) => !place.includes("/node_modules/"));
+  const where = `${caller ? ` at ${caller}` : ""}${own && own !== caller ? `, called from ${own}` : ""}`;
+  channel.send("ESCAPE", Buffer.from(`${what}${where}; ${remedy}`));
   channel.flush();
   process.kill(process.pid, "SIGKILL");
 }
@@ -257,20 +300,22 @@ async function* ticks(delay, value, { signal, ref = true } = {}) {
 function watchedForPolling(schedule) {
   return new Proxy(schedule, {
     apply(target, self, parts) {
-      watchIteration();
+      if (!(hasHelper && isCalledByHelper())) watchIteration();
       return Reflect.apply(target, self, parts);
     },
   });
 }
 
 function simulateTimers() {
-  const { setTimeout: realTimeout } = timers;
-  /** @type {(repeats: boolean) => (callback: (...rest: unknown[]) => void, delay: unknown, ...rest: unknown[]) => Timeout} */
+  const { setTimeout: realTimeout, clearTimeout: realClear } = timers;
+  /** @type {(repeats: boolean) => (callback: (...rest: unknown[]) => void, delay: unknown, ...rest: unknown[]) => Timeout | NodeJS.Timeout} */
   const set =
     (repeats) =>
     (callback, delay, ...rest) => {
       // The real function throws its usual error.
       if (typeof callback !== "function") realTimeout(callback);
+      // A helper polls its thread, which runs in real time.
+      if (!repeats && hasHelper && isCalledByHelper()) return realTimeout(callback, Number(delay), ...rest);
       /** @this {Timeout} */
       function run() {
         callback.apply(this, rest);
@@ -281,6 +326,7 @@ function simulateTimers() {
   const clear = (timer) => {
     if (timer instanceof Timeout) timer.close();
     else if (typeof timer === "number" || typeof timer === "string") scheduled.get(Number(timer))?.close();
+    else realClear(/** @type {NodeJS.Timeout | undefined} */ (timer));
   };
   const functions = {
     setTimeout: Object.assign(set(false), { [Symbol.for("nodejs.util.promisify.custom")]: sleep }),
@@ -332,8 +378,9 @@ function simulateClocks() {
   });
   const { wait } = Atomics;
   replace(Atomics, {
-    // No other thread can notify the program, so this is a blocking sleep.
     wait(/** @type {Int32Array} */ array, /** @type {number} */ index, /** @type {number} */ value, delay = Infinity) {
+      if (isCalledByHelper()) return wait(array, index, value, delay);
+      // No other thread can notify the program, so this is a blocking sleep.
       const result = wait(array, index, value, 0);
       if (result === "timed-out") blockUntil(now + Math.ceil(delay * NS_PER_MS));
       return result;
@@ -661,9 +708,13 @@ function connect(...parts) {
   const [first, second] = parts.flat();
   /** @type {{ port?: unknown, host?: unknown, path?: unknown }} */
   const { port, host, path } = typeof first === "object" && first ? first : { port: first, host: second };
+  if (typeof path === "string" && TSX_PIPE.test(path)) {
+    return this.destroy(Object.assign(new Error(`connect ENOENT ${path}`), { code: "ENOENT" }));
+  }
   if ("encrypted" in this || !SIMULATED_PORTS.includes(Number(port))) {
     const address = path ?? `${typeof host === "string" ? host : "localhost"}:${port}`;
-    escaped(`connected to ${address}${"encrypted" in this ? " with TLS" : ""}; only NATS_URL is simulated`);
+    const what = `connected to ${address}${"encrypted" in this ? " with TLS" : ""}`;
+    escaped(what, `only NATS_URL is simulated, so ${SKIP}`);
   }
   const callback = parts.flat().findLast((part) => typeof part === "function");
   if (callback) this.once("connect", () => callback.call(this));
@@ -725,7 +776,7 @@ function simulateNetwork() {
   });
   for (const resolver of [dns, dns.promises, dns.Resolver.prototype, dns.promises.Resolver.prototype]) {
     const queries = Object.keys(resolver).filter((name) => /^(resolve|reverse)/.test(name));
-    forbid(resolver, queries, "sent a DNS query");
+    forbid(resolver, queries, "sent a DNS query", "use dns.lookup");
   }
 }
 
@@ -733,24 +784,37 @@ function simulateNetwork() {
  * @param {object} target
  * @param {string[]} names
  * @param {string} what
+ * @param {string} remedy
  */
-function forbid(target, names, what) {
-  for (const name of names) {
-    // A proxy can be called with `new` too.
-    const trap = () => escaped(what) ?? {};
-    replace(target, { [name]: new Proxy(Reflect.get(target, name), { apply: trap, construct: trap }) });
-  }
+function forbid(target, names, what, remedy) {
+  const check = () => {
+    if (!isCalledByHelper()) escaped(what, remedy);
+  };
+  /** @type {ProxyHandler<(...parts: unknown[]) => unknown>} */
+  const traps = {
+    apply(real, self, parts) {
+      check();
+      return Reflect.apply(real, self, parts);
+    },
+    construct(real, parts, type) {
+      check();
+      hasHelper = true;
+      return Reflect.construct(real, parts, type);
+    },
+  };
+  for (const name of names) replace(target, { [name]: new Proxy(Reflect.get(target, name), traps) });
 }
 
 function forbidEscapes() {
   const processes = require("node:child_process");
-  forbid(processes.ChildProcess.prototype, ["spawn"], "started a subprocess");
-  forbid(processes, ["spawnSync", "execSync", "execFileSync"], "started a subprocess");
-  forbid(require("node:worker_threads"), ["Worker"], "started a thread");
-  forbid(net.Server.prototype, ["listen"], "listened on a real socket");
-  forbid(require("node:dgram").Socket.prototype, ["bind", "connect", "send"], "used a UDP socket");
-  forbid(Atomics, ["waitAsync"], "used Atomics.waitAsync, which is not simulated");
-  forbid(performance, ["timerify"], "used performance.timerify, which is not simulated");
+  const beforehand = `run it before tidegate, or ${SKIP}`;
+  forbid(processes.ChildProcess.prototype, ["spawn"], "started a subprocess", beforehand);
+  forbid(processes, ["spawnSync", "execSync", "execFileSync"], "started a subprocess", beforehand);
+  forbid(require("node:worker_threads"), ["Worker"], "started a thread", `do its work on the main thread, or ${SKIP}`);
+  forbid(net.Server.prototype, ["listen"], "listened on a real socket", SKIP);
+  forbid(require("node:dgram").Socket.prototype, ["bind", "connect", "send"], "used a UDP socket", SKIP);
+  forbid(Atomics, ["waitAsync"], "used Atomics.waitAsync", "that is not simulated, so use a timer");
+  forbid(performance, ["timerify"], "used performance.timerify", "that is not simulated, so use performance.now");
 }
 
 // Results of calls
@@ -760,12 +824,18 @@ function forbidEscapes() {
 /** The error code of JetStream for an unknown batch ID. */
 const BATCH_UNKNOWN = 10208;
 
+/** The name and version of the package that the last reported call returned from. Empty for the application. */
+let lastSource = "";
+
 /**
  * Reports what a call of a fast publisher returned.
+ * @param {string} source
  * @param {"add" | "commit"} call
  * @param {{ count?: number, error?: unknown, batch?: string, kind?: ErrorKind }} [result]
  */
-function report(call, { count, error, batch, kind } = {}) {
+function report(source, call, { count, error, batch, kind } = {}) {
+  if (source !== lastSource) channel.send(`PACKAGE ${source}`.trimEnd());
+  lastSource = source;
   const line = `RETURN ${call} ${batch ?? "-"} ${count ?? "-"}${kind ? ` ${kind}` : ""}`;
   // An empty body would mean success.
   channel.send(line, Buffer.from(error == null ? "" : String(error) || "error"));
@@ -791,8 +861,24 @@ function kindOf(error) {
  * @typedef {{ batch: string, add: Call, last: Call, end: Call, done: Call }} FastIngest
  */
 
-/** @param {FastIngest} batch */
-function watch(batch) {
+/**
+ * The name and version of the package whose `lib` folder this is, or nothing if it has no manifest.
+ * @param {string} folder
+ */
+function packageOf(folder) {
+  try {
+    const { name, version } = JSON.parse(fs.readFileSync(join(folder, "..", "package.json"), "utf8"));
+    return /^\S{1,100} \S{1,100}$/.test(`${name} ${version}`) ? `${name} ${version}` : "";
+  } catch {
+    return "";
+  }
+}
+
+/**
+ * @param {string} source
+ * @param {FastIngest} batch
+ */
+function watch(source, batch) {
   /** @type {number | undefined} */
   let finalCount;
   batch.done().then(
@@ -806,11 +892,11 @@ function watch(batch) {
     batch[method] = (...parts) =>
       original.apply(batch, parts).then(
         (result) => {
-          report(call, { batch: batch.batch, count: result.ackSeq ?? result.count });
+          report(source, call, { batch: batch.batch, count: result.ackSeq ?? result.count });
           return result;
         },
         (error) => {
-          report(call, { batch: batch.batch, count: finalCount, error, kind: kindOf(error) });
+          report(source, call, { batch: batch.batch, count: finalCount, error, kind: kindOf(error) });
           throw error;
         },
       );
@@ -825,14 +911,15 @@ function watchKnownClients() {
     const exports = load.call(this, id);
     const start = /\/jsclient(\.js)?$/.test(id) && exports.startFastIngest;
     if (typeof start !== "function" || start.name === "watchedStart") return exports;
+    const source = packageOf(this.path);
     exports.startFastIngest = async function watchedStart(/** @type {unknown[]} */ ...parts) {
       /** @type {FastIngest} */
       const batch = await start(...parts).catch((/** @type {unknown} */ error) => {
-        report("add", { error, kind: kindOf(error) });
+        report(source, "add", { error, kind: kindOf(error) });
         throw error;
       });
-      report("add", { batch: batch.batch });
-      watch(batch);
+      report(source, "add", { batch: batch.batch });
+      watch(source, batch);
       return batch;
     };
     return exports;
@@ -952,7 +1039,7 @@ function start() {
   forbidEscapes();
   watchKnownClients();
   Module.syncBuiltinESMExports();
-  replace(globalThis, { tidegate: { report } });
+  replace(globalThis, { tidegate: { report: report.bind(undefined, "") } });
 
   // The program's own `beforeExit` listeners must run only at its real end.
   const emit = process.emit;

@@ -1,8 +1,8 @@
 """Runs an asyncio program in simulated time.
 
 tidegate loads this file through PYTHONPATH; docs/internals/lockstep.md specifies the protocol. The standard event loop
-stays in place. Its selector takes turns with the simulator, and its clock and connections are replaced. The
-threads of executors run one at a time, each until it waits, so that their order is reproducible.
+stays in place. Its selector takes turns with the simulator, and its clock and connections are replaced.
+Threads run one at a time, each until it waits, so that their order is reproducible.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import atexit
 import contextlib
 import errno
 import functools
+import glob
 import importlib.machinery
 import importlib.util
 import math
@@ -30,7 +31,7 @@ import weakref
 from asyncio.trsock import TransportSocket
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from types import ModuleType
+from types import FrameType, ModuleType
 from typing import Any, NoReturn
 
 VERSION = 1
@@ -55,11 +56,12 @@ FIRST_LOCAL_PORT = 32_768
 # asyncio's default for the high-water mark of a write buffer.
 WRITE_BUFFER_BYTES = 64 * 1024
 
-SUBPROCESS = "started a subprocess"
-THREAD = "started a thread"
-REAL_DESCRIPTOR = "waited for a real file descriptor"
-# The modules whose threads are simulated.
-EXECUTOR_MODULES = ("asyncio.base_events", "concurrent.futures.thread")
+# The remedy for what a simulation can do without.
+SKIP = "skip that when TIDEGATE_SCENARIO is set"
+# What a program did to leave the simulation, and the remedy.
+SUBPROCESS = ("started a subprocess", f"run it before tidegate, or {SKIP}")
+THREAD = ("started a thread with _thread", "use threading.Thread")
+REAL_DESCRIPTOR = ("waited for a real file descriptor", f"read it without waiting, or {SKIP}")
 # The audit events that end the run.
 ESCAPES = {
     "_thread.start_joinable_thread": THREAD,
@@ -69,14 +71,17 @@ ESCAPES = {
     "os.forkpty": SUBPROCESS,
     "os.posix_spawn": SUBPROCESS,
     "os.system": SUBPROCESS,
-    "socket.bind": "listened on a real socket",
-    "socket.connect": "opened a real socket; only asyncio connections to NATS_URL are simulated",
-    "socket.sendmsg": "used a real socket",
-    "socket.sendto": "used a real socket",
+    "socket.bind": ("listened on a real socket", SKIP),
+    "socket.connect": ("opened a real socket", f"only asyncio connections to NATS_URL are simulated, so {SKIP}"),
+    "socket.sendmsg": ("used a real socket", SKIP),
+    "socket.sendto": ("used a real socket", SKIP),
     "subprocess.Popen": SUBPROCESS,
 }
-# The modules of the clients whose calls are reported without the program's help.
-KNOWN_CLIENTS = ("nats.jetstream_extra.fast_publish", "natsio.jetstream_batch.fastpublish")
+# The modules of the clients whose calls are reported without the program's help, with their packages.
+KNOWN_CLIENTS = {
+    "nats.jetstream_extra.fast_publish": "nats-jetstream-extra",
+    "natsio.jetstream_batch.fastpublish": "natsio-jetstream-batch",
+}
 # The kinds of their errors, by class.
 ERROR_KINDS = {
     "BatchAckTimeoutError": "timeout",
@@ -88,6 +93,10 @@ ERROR_KINDS = {
     "FastPublishResponseError": "other",
     "InvalidBatchAckError": "other",
 }
+
+
+real_select = select.select
+real_start_thread = _thread.start_new_thread
 
 
 class Builtin:
@@ -107,6 +116,8 @@ class Simulator:
         self.now = 0
         self.transports: dict[int, Transport] = {}
         self.last_id = 0
+        # The name and version of the package that the last reported call returned from. Empty for the application.
+        self.source = ""
         # The threads that have not finished, and the one that runs in place of the main thread.
         self.workers: list[Worker] = []
         self.running: Worker | None = None
@@ -203,15 +214,32 @@ class Simulator:
     def _next_poll(self) -> int:
         return self.now + max(POLLING_STEP_NS, int((self.now - self._busy_since) * POLLING_GROWTH))
 
-    def escape(self, what: str) -> NoReturn:
+    def escape(self, what: str, remedy: str) -> NoReturn:
         """Ends the run. An exception would let the program carry on."""
-        self.send("ESCAPE", what.encode())
+        self.send("ESCAPE", f"{what}{describe_caller()}; {remedy}".encode(errors="replace"))
         self.flush()
         os._exit(1)
 
 
+def describe_caller() -> str:
+    """Names the innermost call outside the standard library, and the line of the main script that led to it."""
+    places: dict[str, str] = {}
+    frame: FrameType | None = sys._getframe()
+    while frame:
+        module = str(frame.f_globals.get("__name__"))
+        if module != __name__ and module.partition(".")[0] not in sys.stdlib_module_names:
+            places.setdefault(module, f"{frame.f_code.co_filename}:{frame.f_lineno}")
+        frame = frame.f_back
+    if not places:
+        return ""
+    module, place = next(iter(places.items()))
+    if module == "__main__":
+        return f" at {place}"
+    return f" in {module} at {place}" + (f", called from {places['__main__']}" if "__main__" in places else "")
+
+
 class Worker:
-    """A thread of an executor. It runs only while the main thread waits in `resume`."""
+    """A thread. It runs only while the main thread waits in `resume`."""
 
     def __init__(self, thread: threading.Thread) -> None:
         self.is_ready: Callable[[], bool] = lambda: True
@@ -222,13 +250,20 @@ class Worker:
         self._resumed.acquire()
         self._suspended.acquire()
         simulator.workers.append(self)
-        _thread.start_new_thread(self._run, ())
+        real_start_thread(self._run, ())
 
     def _run(self) -> None:
         self._resumed.acquire()
+        # This is what `current_thread` and `ident` read.
+        active, ident = vars(threading)["_active"], _thread.get_ident()
+        active[ident] = self.thread
+        replace(self.thread, _ident=ident)
         try:
             self.thread.run()
+        except BaseException:
+            vars(self.thread)["_invoke_excepthook"](self.thread)
         finally:
+            del active[ident]
             simulator.workers.remove(self)
             self._suspended.release()
 
@@ -240,7 +275,7 @@ class Worker:
 
     def suspend(self, is_ready: Callable[[], bool], wake: float) -> None:
         if _thread.get_ident() == threading.main_thread().ident:
-            simulator.escape("waited in a signal handler that interrupted an executor job")
+            simulator.escape("waited in a signal handler that interrupted a thread", "only set a flag in the handler")
         self.is_ready, self.wake = is_ready, wake
         self._suspended.release()
         self._resumed.acquire()
@@ -278,7 +313,7 @@ class Selector(selectors.SelectSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if len(self.get_map()) > 1:
-            simulator.escape(REAL_DESCRIPTOR)
+            simulator.escape(*REAL_DESCRIPTOR)
         poll = functools.partial(super().select, 0)
         if simulator.running:
             simulator.block(lambda: bool(poll()), timeout)
@@ -464,9 +499,10 @@ async def create_connection(
     **_options: object,
 ) -> tuple[Transport, asyncio.BaseProtocol]:
     if ssl or int(port or 0) not in SIMULATED_PORTS:
-        simulator.escape(f"connected to {host}:{port}{' with TLS' if ssl else ''}; only NATS_URL is simulated")
+        what = f"connected to {host}:{port}{' with TLS' if ssl else ''}"
+        simulator.escape(what, f"only NATS_URL is simulated, so {SKIP}")
     if simulator.running:
-        simulator.escape("opened a connection in an executor job; only the main thread's are simulated")
+        simulator.escape("opened a connection in a thread or an executor job", "connect on the main thread")
     transport = Transport(loop, int(port))
     try:
         await transport.opened
@@ -480,7 +516,7 @@ async def create_connection(
 
 
 def unsupported(name: str, *_arguments: object, **_options: object) -> NoReturn:
-    simulator.escape(f"used {name}, which is not simulated")
+    simulator.escape(f"used {name}", f"that is not simulated, so {SKIP}")
 
 
 def getaddrinfo(_host: object, port: int | str | None, *_arguments: object, **_options: object) -> list[object]:
@@ -529,7 +565,7 @@ def simulate_calendar() -> None:
 
 def simulate_waits() -> None:
     """A wait without file descriptors is a sleep. Nothing in simulated time can make a real one ready."""
-    real_select, real_sigtimedwait = select.select, signal.sigtimedwait
+    real_sigtimedwait = signal.sigtimedwait
 
     def simulated_select(
         readers: Iterable[Any], writers: Iterable[Any], errors: Iterable[Any], timeout: float | None = None, /
@@ -553,7 +589,7 @@ def simulate_waits() -> None:
 
 def wait_without_events(has_descriptors: bool, seconds: float | None) -> None:
     if has_descriptors:
-        simulator.escape(REAL_DESCRIPTOR)
+        simulator.escape(*REAL_DESCRIPTOR)
     elif seconds is None:
         simulator.block(lambda: False, None)
     else:
@@ -562,20 +598,61 @@ def wait_without_events(has_descriptors: bool, seconds: float | None) -> None:
 
 def simulate_threads() -> None:
     def start_thread(thread: threading.Thread) -> None:
-        if sys._getframe(1).f_globals.get("__name__") not in EXECUTOR_MODULES:
-            simulator.escape(THREAD)
+        started = vars(thread)["_started"]
+        if started.is_set():
+            raise RuntimeError("threads can only be started once")
+        started.set()
         Worker(thread)
 
     def is_alive(thread: threading.Thread) -> bool:
-        return thread is threading.current_thread() or any(worker.thread is thread for worker in simulator.workers)
+        return thread is threading.main_thread() or any(worker.thread is thread for worker in simulator.workers)
 
     def join(thread: threading.Thread, timeout: float | None = None) -> None:
         simulator.block(lambda: not is_alive(thread), timeout)
 
+    def join_all() -> None:
+        simulator.block(lambda: all(worker.thread.daemon for worker in simulator.workers), None)
+
+    # This runs where the interpreter waits for real threads, after the executors have told theirs to end.
+    vars(threading)["_threading_atexits"].insert(0, join_all)
     replace(threading.Thread, start=start_thread, is_alive=is_alive, join=join)
+    # Python 3.11 has no audit event for this.
+    replace(_thread, start_new_thread=lambda *_arguments: simulator.escape(*THREAD))
     # Without their C versions, these classes use `Lock`.
     replace(threading, Lock=Lock, _allocate_lock=Lock, _CRLock=None, _time=time.monotonic)
     replace(queue, SimpleQueue=vars(queue)["_PySimpleQueue"], time=time.monotonic)
+
+
+def simulate_semaphores(module: ModuleType) -> None:
+    """Loggers and progress bars use the locks of `multiprocessing` between threads, in case there are processes."""
+
+    def acquire(semaphore: Any, block: bool = True, timeout: float | None = None) -> bool:
+        if semaphore.acquire(False):
+            return True
+        if block:
+            simulator.block(lambda: not semaphore._is_zero(), timeout)
+        return bool(semaphore.acquire(False))
+
+    def make_methods(lock: Any) -> None:
+        replace(lock, acquire=functools.partial(acquire, lock._semlock), release=lock._semlock.release)
+
+    replace(module.SemLock, _make_methods=make_methods, __enter__=lambda lock: lock.acquire())
+
+
+def simulate_pipes(module: ModuleType) -> None:
+    """The same for its queues, whose other end can only be in this process."""
+
+    def read(descriptor: int, length: int) -> bytes:
+        simulator.block(lambda: bool(real_select([descriptor], [], [], 0)[0]), None)
+        return os.read(descriptor, length)
+
+    def write(descriptor: int, data: bytes) -> int:
+        simulator.block(lambda: bool(real_select([], [descriptor], [], 0)[1]), None)
+        return os.write(descriptor, data[: select.PIPE_BUF])
+
+    pipe = module.Connection
+    replace(pipe, _recv=functools.partialmethod(pipe._recv, read=read))
+    replace(pipe, _send=functools.partialmethod(pipe._send, write=write))
 
 
 def forbid_unsupported() -> None:
@@ -600,9 +677,17 @@ def seed_randomness() -> None:
 
 
 def report(
-    call: str, count: int | None = None, error: object = None, batch: str | None = None, kind: str | None = None
+    source: str,
+    call: str,
+    count: int | None = None,
+    error: object = None,
+    batch: str | None = None,
+    kind: str | None = None,
 ) -> None:
     """Reports what a call of a fast publisher returned."""
+    if source != simulator.source:
+        simulator.source = source
+        simulator.send(f"PACKAGE {source}".rstrip())
     text = "" if error is None else f"{type(error).__name__}: {error}"
     line = f"RETURN {call} {batch or '-'} {'-' if count is None else count}"
     simulator.send(f"{line} {kind}" if kind else line, text.encode(errors="replace"))
@@ -612,11 +697,11 @@ def audit(event: str, arguments: tuple[Any, ...]) -> None:
     if event == "_thread.start_new_thread" and isinstance(getattr(arguments[0], "__self__", None), Worker):
         return
     if event in ESCAPES:
-        simulator.escape(ESCAPES[event])
+        simulator.escape(*ESCAPES[event])
     elif event == "tidegate.report":
-        report(*arguments)
+        report("", *arguments)
     elif event == "import" and arguments[0] == "uvloop.loop":
-        simulator.escape("loaded uvloop; only the standard event loop is simulated")
+        simulator.escape("loaded uvloop", f"only the standard event loop is simulated, so {SKIP}")
 
 
 def count_in(*results: object) -> int | None:
@@ -626,7 +711,7 @@ def count_in(*results: object) -> int | None:
     return next((value for value in values if isinstance(value, int)), None)
 
 
-def watched(method: Callable[..., Awaitable[object]], call: str) -> Callable[..., Awaitable[object]]:
+def watched(method: Callable[..., Awaitable[object]], source: str, call: str) -> Callable[..., Awaitable[object]]:
     @functools.wraps(method)
     async def reporting(batch: Any, *arguments: object, **options: object) -> object:
         try:
@@ -635,33 +720,55 @@ def watched(method: Callable[..., Awaitable[object]], call: str) -> Callable[...
             # Other exceptions are the application's own.
             if type(error).__module__.startswith("nats"):
                 count = count_in(getattr(error, "publish_ack", None), getattr(batch, "ack", None), batch)
-                report(call, count, error, batch.batch_id, ERROR_KINDS.get(type(error).__name__))
+                report(source, call, count, error, batch.batch_id, ERROR_KINDS.get(type(error).__name__))
             raise
         if result is not None:
-            report(call, count_in(result), None, batch.batch_id)
+            report(source, call, count_in(result), None, batch.batch_id)
         return result
 
     return reporting
 
 
-class ClientFinder:
-    """Wraps the methods of a known client when it is imported."""
+def package_of(module: ModuleType) -> str:
+    """The name and version of the package that was installed with this very file, or nothing."""
+    name, folder = KNOWN_CLIENTS[module.__name__], module.__file__ or ""
+    for _ in module.__name__.split("."):
+        folder = os.path.dirname(folder)
+    prefix, suffix = f"{name.replace('-', '_')}-", ".dist-info"
+    found = glob.glob(f"{prefix}*{suffix}", root_dir=folder)
+    return f"{name} {found[0].removeprefix(prefix).removesuffix(suffix)}" if len(found) == 1 else ""
+
+
+def watch_client(module: ModuleType) -> None:
+    publisher, source = getattr(module, "FastPublisher", object), package_of(module)
+    for method in ("add", "add_message", "commit", "commit_message", "close"):
+        if hasattr(publisher, method):
+            call = "add" if method.startswith("add") else "commit"
+            setattr(publisher, method, watched(getattr(publisher, method), source, call))
+
+
+# What to change in a module once it is imported.
+PATCHES: dict[str, Callable[[ModuleType], None]] = {
+    "multiprocessing.connection": simulate_pipes,
+    "multiprocessing.synchronize": simulate_semaphores,
+    **dict.fromkeys(KNOWN_CLIENTS, watch_client),
+}
+
+
+class PatchingFinder:
+    """Applies `PATCHES`."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> importlib.machinery.ModuleSpec | None:
-        spec = importlib.machinery.PathFinder.find_spec(name, path, target) if name in KNOWN_CLIENTS else None
+        spec = importlib.machinery.PathFinder.find_spec(name, path, target) if name in PATCHES else None
         if spec is None or spec.loader is None:
             return None
         execute = spec.loader.exec_module
 
         def execute_and_wrap(module: ModuleType) -> None:
             execute(module)
-            publisher = getattr(module, "FastPublisher", object)
-            for method in ("add", "add_message", "commit", "commit_message", "close"):
-                if hasattr(publisher, method):
-                    call = "add" if method.startswith("add") else "commit"
-                    setattr(publisher, method, watched(getattr(publisher, method), call))
+            PATCHES[name](module)
 
         replace(spec.loader, exec_module=execute_and_wrap)
         return spec
@@ -698,7 +805,7 @@ def start() -> None:
     replace(asyncio.BaseEventLoop, create_connection=create_connection)
     simulate_threads()
     forbid_unsupported()
-    sys.meta_path.insert(0, ClientFinder())
+    sys.meta_path.insert(0, PatchingFinder())
     sys.addaudithook(audit)
     flush_before_exit()
     simulator.end_turn(f"HELLO {VERSION}")

@@ -9,12 +9,13 @@ use serde_json::{Value, json};
 
 use super::document::{entries, remove, to_toml};
 use crate::Verdict;
+use crate::run::{ShellCommand, check_live_program, without_model_settings};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_driver::watch::judges;
 use tidegate_model::event::{Event, Observer, Outcome};
 use tidegate_model::nats::version::ServerVersion;
-use tidegate_observe::judge::Judges;
+use tidegate_observe::judge::{Judges, cause};
 use tidegate_scenario::Spec;
 use tidegate_scenario::{LiveServers, RunsIn};
 use tidegate_sim::RunControl;
@@ -25,6 +26,32 @@ pub(crate) const LIVE_COMMAND: &str = "tidegate live FILE";
 const BUG_KEYS: [&str; 3] = ["all_repaired", "repaired", "defects"];
 /// How long a live run takes to act on a trigger. Frames that follow it directly have arrived by then.
 const TRIGGER_DELAY: Time = Time::from_millis(1);
+
+/// The causes that the traffic and calls of a program, and the read-back, can show in a live run.
+const SHOWN_BY_PROGRAMS: [&str; 22] = [
+    cause::ADD_SUCCEEDED_AFTER_END,
+    cause::BLOCKED_AFTER_END,
+    cause::CLOSED_IN_GAP_MODE_OK,
+    cause::COUNT_WITHOUT_PUB_ACK,
+    cause::FAILURE_FOR_COMMITTED_BATCH,
+    cause::FINAL_COUNT_DISCARDED,
+    cause::FIRST_ACK_LOST_NO_PING,
+    cause::FLOW_ACK_LOST_NO_PING,
+    cause::MESSAGES_LOST_NO_PING,
+    cause::NO_DEADLINE,
+    cause::PING_COUNTS_UNSENT,
+    cause::PUBLISHED_AFTER_GAP,
+    cause::PUBLISHER_PANICKED,
+    cause::RESUME_REPEATED_MESSAGES,
+    cause::RESUME_SKIPPED_MESSAGES,
+    cause::SEQUENCE_SKIPPED,
+    cause::START_ERROR_IGNORED,
+    cause::STATUS_MISREAD,
+    cause::SUCCESS_WITH_MISSING_MESSAGES,
+    cause::UNKNOWN_BATCH_AFTER_COMMIT,
+    cause::WINDOW_DEADLOCK,
+    cause::WINDOW_EXCEEDED,
+];
 
 /// What a live run would show of a finding.
 enum Symptom {
@@ -54,15 +81,42 @@ pub(super) fn prepare_for_live(document: &mut Value) -> Option<String> {
         portable["only"]["live"]["expect"] = json!({ "verdict": "failed", "causes": [] });
     }
     *document = portable;
-    let version = document["only"]["sim"]["server"]["version"]
+    Some(invitation(&document["only"]["sim"]["server"], servers))
+}
+
+/// Says how to confirm a finding of a program in a live run, or why that is not possible.
+pub(super) fn live_note(document: &Value, command: &ShellCommand, cause: &str) -> String {
+    let servers = || {
+        let scenario = Spec::parse_for("", &to_toml(document), RunsIn::Live).ok()?;
+        let (scenario, _) = without_model_settings(scenario).ok()?;
+        let servers = scenario.local_servers();
+        check_live_program(&scenario, LiveServers::Own(servers), false).ok()?;
+        Some(servers)
+    };
+    let is_shown = SHOWN_BY_PROGRAMS.contains(&cause) || document["expect"]["verdict"] == "failed";
+    match servers().filter(|_| is_shown) {
+        Some(servers) => {
+            let invitation = invitation(&document["server"], servers);
+            format!("{invitation} {}", command.option())
+        }
+        None if is_shown => {
+            "A live run lacks its faults or settings; --confirm tries it on real servers in simulated time."
+                .to_owned()
+        }
+        None => "A live run cannot see this cause; --confirm tries it on real servers in simulated time."
+            .to_owned(),
+    }
+}
+
+/// The note with the command for `servers` local servers of the version in the table `server`.
+fn invitation(server: &Value, servers: u8) -> String {
+    let version = server["version"]
         .as_str()
         .filter(|version| *version != ServerVersion::default().to_string());
     let version = version
         .map(|version| format!("NATS_SERVER=$(tidegate server fetch --version {version}) "))
         .unwrap_or_default();
-    Some(format!(
-        "To try it on real servers: {version}{LIVE_COMMAND} --local {servers}"
-    ))
+    format!("To try it on real servers: {version}{LIVE_COMMAND} --local {servers}")
 }
 
 fn symptom(document: &Value) -> Option<Symptom> {

@@ -4,6 +4,7 @@
 mod confirm;
 mod document;
 mod generate;
+mod known_bugs;
 mod program;
 mod reproduce;
 mod simplify;

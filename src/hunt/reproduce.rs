@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 use tidegate_hunt::{Problem, Reproduction};
 
 use super::NatsSpace;
-use super::confirm::prepare_for_live;
+use super::confirm::{live_note, prepare_for_live};
 use super::document::{items_mut, remove, to_toml};
 use super::space::MODEL_SEEDS;
 use crate::run::{RealServer, ShellCommand};
 use crate::{RunOptions, Target, Verdict};
+use tidegate_observe::judge::cause::{RESUME_REPEATED_MESSAGES, RESUME_SKIPPED_MESSAGES};
 use tidegate_report::document::{Line, Tone};
 use tidegate_report::{RunReport, printable};
 use tidegate_scenario::{Config, RunsIn, Spec, replay_note};
@@ -25,6 +26,9 @@ const PROGRAM_REPLAYS: usize = 10;
 pub(crate) const SERVER_ONLY: &str = "Server:";
 /// Starts the note of a finding that only a real server shows.
 const REAL_SERVER_ONLY: &str = "Real server:";
+
+const RESUME_ADVICE: &str = "Application: resume with the first message that no ack or final count covers, and give \
+                             each message a Nats-Msg-Id.";
 
 /// The name under which the finding `id` is replayed.
 pub(crate) fn file_name(id: &str) -> String {
@@ -55,7 +59,11 @@ pub(super) fn reproduce(
         .scenario
         .resolve_variant(&document)
         .ok_or("the scenario is invalid")?;
-    let side = diagnosis(space, &document, &resolved, cause);
+    let side = if [RESUME_SKIPPED_MESSAGES, RESUME_REPEATED_MESSAGES].contains(&cause) {
+        Some(RESUME_ADVICE.to_owned())
+    } else {
+        diagnosis(space, &document, &resolved, cause)
+    };
     let mut notes: Vec<_> = side.iter().cloned().collect();
     make_paths_absolute(&mut document, &space.scenario)?;
     let file = file_name(&problem.id);
@@ -92,6 +100,9 @@ pub(super) fn reproduce(
         let shown = replays.iter().position(|replay| replay.expected);
         result = replays.swap_remove(shown.unwrap_or(0));
     }
+    if let (Some(command), None) = (&space.command, &space.real_server) {
+        notes.push(live_note(&document, command, cause));
+    }
     notes.extend(
         result
             .unmet
@@ -99,6 +110,9 @@ pub(super) fn reproduce(
             .map(|unmet| format!("The replay differs, so the run is not deterministic: {unmet}")),
     );
     let mut page = result.document();
+    if let Some(bug) = &problem.known_bug {
+        page.explain(Line::labelled(Tone::Plain, "inherited", bug.to_string()));
+    }
     if let Some(side) = side {
         page.explain(Line::labelled(Tone::Plain, "to fix", side));
     }

@@ -1,18 +1,21 @@
 //! The variants of one NATS scenario, and what counts as a problem in them.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde_json::Value;
-use tidegate_hunt::{Problem, Reproduction, SHRINK_TIME, Size, Space, Trial};
+use tidegate_hunt::{KnownBug, Problem, Reproduction, SHRINK_TIME, Size, Space, Trial};
+use tidegate_model::event::BatchNumber;
 use tidegate_observe::judge::{Findings, Judge as _, Judges, PubAckAgreesWithTheStream, cause};
-use tidegate_sim::program::Program;
+use tidegate_sim::program::{Origin, Program};
 use tidegate_sim::unmodelled::Unmodelled;
 use tidegate_sim::{Coverage, SimError, check, check_on, check_program};
 
 use super::document::{items, items_mut, remove};
+use super::known_bugs::Release;
 use super::program::{DryRun, may_time_out};
 use super::{generate, reproduce, simplify};
 use crate::confirmation::{self, Confirmation};
@@ -136,6 +139,7 @@ impl NatsSpace {
     pub(crate) fn with_command(mut self, command: ShellCommand) -> Result<Self, Error> {
         let file = &self.scenario.file;
         let refuse = |why: &str| Error::Refused(format!("{file}: {why}"));
+        let command = command.inspecting_build();
         let dry_run = DryRun::run(&command, self.real_server.as_ref(), file, &self.resolved)
             .map_err(|why| refuse(&why))?;
         dry_run.fix(&mut self.fixed);
@@ -213,21 +217,62 @@ impl NatsSpace {
         command: Option<&ShellCommand>,
         real_server: Option<&RealServer>,
     ) -> Result<(Vec<Problem>, Coverage), SimError> {
-        let program = command.map(|command| command.program(&self.scenario.file, resolved));
-        let program = program.as_ref().map(|program| program as &dyn Program);
+        let launcher = command.map(|command| command.program(&self.scenario.file, resolved));
+        let program = launcher.as_ref().map(|program| program as &dyn Program);
         let servers = real_server.map(|server| server.launcher(&Cancel::default()));
         let (findings, coverage) = match (&servers, program) {
             (Some(servers), _) => check_on(resolved, servers, program),
             (None, Some(program)) => check_program(resolved, program),
             (None, None) => check(resolved, self.publisher.as_ref()),
         }?;
-        let mut problems = problems(findings, coverage);
+        let origins = launcher.map(|it| it.into_origins()).unwrap_or_default();
+        let mut labels = BTreeMap::new();
+        let mut problems = problems(findings, coverage, |cause, batch| {
+            let (command, origin) = (command?, origins.get(&batch?)?);
+            if *origin != Origin::Unreported {
+                return self.known_bug(command, origin, resolved, cause);
+            }
+            // This takes a simulation, whose result is the same for every batch.
+            let label = labels.entry(cause);
+            let label = label.or_insert_with(|| self.known_bug(command, origin, resolved, cause));
+            label.clone()
+        });
         if problems.is_empty()
             && let Some(why) = servers.and_then(|servers| servers.take_evidence().unverified)
         {
             problems.push(Problem::new(UNVERIFIED, Warning::NOT_VERIFIED, why));
         }
         Ok((problems, coverage))
+    }
+
+    /// The bug of the program's client package that explains `cause` in a batch.
+    ///
+    /// The judges behind these causes look only at a batch's frames and the results of its calls. So if the package
+    /// returned all of those, the application cannot have produced the cause. If nobody reports calls, the profile of
+    /// the linked package must show the cause in the same scenario.
+    fn known_bug(
+        &self,
+        command: &ShellCommand,
+        origin: &Origin,
+        resolved: &Config,
+        cause: &str,
+    ) -> Option<KnownBug> {
+        match origin {
+            Origin::Application => None,
+            Origin::Package(package) => Release::of(package)?.bug(cause),
+            Origin::Unreported => {
+                let release = Release::of(command.linked_client()?)?;
+                let bug = release.bug(cause)?;
+                let mut modelled = resolved.clone();
+                for group in &mut modelled.publishers {
+                    if group.client.is_fast_ingest() {
+                        (group.profile, group.knobs) = (release.profile, None);
+                    }
+                }
+                let (problems, _) = self.check_with(&modelled, None, None).ok()?;
+                problems.iter().any(|it| it.id == cause).then_some(bug)
+            }
+        }
     }
 
     fn resolve<'a>(&self, case: &'a Case) -> Option<&'a Config> {
@@ -448,8 +493,12 @@ impl Space for NatsSpace {
     }
 }
 
-/// One problem per cause. A violation outranks a stall of the same batch, which it usually causes.
-fn problems(findings: Findings, coverage: Coverage) -> Vec<Problem> {
+/// One problem per cause and `label`. A violation outranks a stall of the same batch, which it usually causes.
+fn problems(
+    findings: Findings,
+    coverage: Coverage,
+    mut label: impl FnMut(&'static str, Option<BatchNumber>) -> Option<KnownBug>,
+) -> Vec<Problem> {
     let Findings {
         violations, stalls, ..
     } = findings;
@@ -459,16 +508,38 @@ fn problems(findings: Findings, coverage: Coverage) -> Vec<Problem> {
                 .iter()
                 .all(|found| found.batch != Some(stall.batch))
     });
-    let mut problems: Vec<_> = violations
-        .iter()
-        .map(|found| Problem::new("violation", found.cause, &found.message))
-        .chain(avoidable.map(|stall| Problem::new("stall", stall.cause, stall.explanation)))
-        .collect();
+    let mut problems = Vec::new();
+    for found in &violations {
+        let mut problem = Problem::new("violation", found.cause, &found.message);
+        problem.known_bug = label(found.cause, found.batch);
+        if found.cause == cause::PUBLISHER_PANICKED {
+            problem.signature = Some(signature(&found.message));
+        }
+        problems.push(problem);
+    }
+    for stall in avoidable {
+        let mut problem = Problem::new("stall", stall.cause, stall.explanation);
+        problem.known_bug = label(stall.cause, Some(stall.batch));
+        problems.push(problem);
+    }
     if coverage.failed_without_fault() {
         let cause = "the batch failed in the client, although nothing was lost and the server reported no error";
         problems.push(Problem::new("failed", FAILURE_WITHOUT_FAULT, cause));
     }
-    problems.sort_by(|a, b| a.id.cmp(&b.id));
-    problems.dedup_by(|a, b| a.id == b.id);
+    problems.sort_by(|a, b| (&a.id, &a.known_bug).cmp(&(&b.id, &b.known_bug)));
+    problems.dedup_by(|a, b| a.id == b.id && a.known_bug == b.known_bug);
     problems
+}
+
+/// The first words of a crash's own message. Counts, times and generated IDs vary between runs, and are left out.
+fn signature(message: &str) -> String {
+    const WORDS: usize = 12;
+    /// A NUID has 22 characters, and may lack digits.
+    const LONGEST_WORD: usize = 20;
+    let own = message.split_once(": ").map_or(message, |(_, own)| own);
+    let words = own.split(|c: char| !c.is_alphanumeric());
+    let words = words.filter(|word| {
+        (1..=LONGEST_WORD).contains(&word.len()) && !word.contains(char::is_numeric)
+    });
+    words.take(WORDS).collect::<Vec<_>>().join(" ")
 }

@@ -6,9 +6,10 @@ use tokio::sync::mpsc;
 
 use super::cluster::Watcher;
 use super::notes::notes;
+use super::program::{self, ShellCommand};
 use super::record::{add_read_back, record};
 use super::stopwatch::Stopwatch;
-use super::{Cluster, Error, RunOptions, saturation};
+use super::{Cluster, Error, RunOptions, check_live_program, saturation};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Bytes;
@@ -16,13 +17,13 @@ use tidegate_driver::watch::{Observations, Observers, floor_recorder};
 use tidegate_live::shard::{ShardResult, Sharding, SharedObserver};
 use tidegate_live::soak::{Bounding, Interim};
 use tidegate_live::{
-    self as live, Ceilings, Connector, Deployment, Ended, Interrupts, LiveError, LiveOutcome,
-    LocalServers, ReadBack, Target as Streams, TargetStream, check_target,
+    self as live, Ceilings, Connector, Deployment, Ended, ExternalLoad, Interrupts, LiveError,
+    LiveOutcome, LocalServers, ReadBack, Target as Streams, TargetStream, check_target,
 };
 use tidegate_model::event::{Event, Observer};
 use tidegate_observe::measure::{FloorRecorder, ThroughputFloor};
 use tidegate_report::text::{byte_size, duration};
-use tidegate_report::{RunRecord, RunReport, RunResult, Soak, World};
+use tidegate_report::{RunRecord, RunReport, RunResult, Soak, Warning, World};
 use tidegate_scenario::Spec;
 
 const SHARED_CORES: &str = "cluster.cores was not applied: this machine cannot give each node its own cores, so the \
@@ -35,7 +36,11 @@ pub(super) fn run(
     cluster: &mut Cluster,
     options: RunOptions<'_>,
 ) -> Result<RunReport, Error> {
-    for note in scenario.check_live(cluster.kind(), options.strict)? {
+    let notes = match options.command {
+        Some(_) => check_live_program(scenario, cluster.kind(), options.strict)?,
+        None => scenario.check_live(cluster.kind(), options.strict)?,
+    };
+    for note in notes {
         (options.log)(&format!("{}: {note}", scenario.file));
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -150,7 +155,10 @@ impl<'a> LiveRun<'a, '_> {
         } else if self.stream_limit.is_some() && streams.created() {
             (self.options.log)(BOUNDED_STUDY);
         }
-        let measured = self.measure(&streams).await;
+        let measured = match self.options.command.clone().zip(self.local) {
+            Some((command, local)) => self.measure_program(&command, local, &streams).await,
+            None => self.measure(&streams).await,
+        };
         let cancelled = self.options.cancel.is_cancelled();
         let aborted = cancelled || measured.is_err();
         // Streams that never received a message would only hold on to their reservations.
@@ -343,6 +351,40 @@ impl<'a> LiveRun<'a, '_> {
             }),
             _ => Ok(()),
         }
+    }
+
+    /// Like [`Self::measure`], with a process of `command` in place of each publisher.
+    async fn measure_program(
+        &mut self,
+        command: &ShellCommand,
+        local: &LocalServers,
+        streams: &Streams,
+    ) -> Result<(), LiveError> {
+        let (scenario, stopwatch) = (self.scenario, Stopwatch::start());
+        let servers = ExternalLoad::prepare(&scenario.config, streams, local).await?;
+        let (seed, log) = (self.options.seed_of(scenario), self.options.log);
+        let running =
+            program::live::run(command, scenario, seed, &servers, &mut self.interrupts, log);
+        let Some(outcome) = running.await? else {
+            return Ok(());
+        };
+        let mut notes = outcome.notes;
+        notes.extend(local.losses());
+        notes.push(program::ignored_keys(&scenario.config));
+        let mut record = RunRecord {
+            partial: outcome.is_partial,
+            unfinished: outcome.is_unfinished,
+            ..self.reporter().record(outcome.observed, notes)
+        };
+        record.cost = stopwatch.stop(record.summary.totals.published, record.summary.duration_ns);
+        let mut result = RunReport::of(RunResult::new(record), &scenario.config);
+        if !outcome.is_verified && !outcome.is_partial {
+            let why = "a stream has removed messages, so the read-back cannot tell what the command stored; \
+                       remove the stream's limits";
+            result.note_unverified(&[Warning::new(Warning::NOT_VERIFIED, why)]);
+        }
+        self.result = Some(result);
+        Ok(())
     }
 
     fn completed(

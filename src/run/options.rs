@@ -80,7 +80,7 @@ impl<'a> RunOptions<'a> {
         self.diagram()
     }
 
-    /// Simulates a process of `command`, if there is one, in place of each fast publisher.
+    /// Runs a process of `command`, if there is one, in place of each fast publisher.
     pub(crate) fn command(mut self, command: Option<&ShellCommand>) -> Self {
         self.command = command.cloned();
         self

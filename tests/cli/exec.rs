@@ -248,7 +248,7 @@ fn escapes_are_named() {
     listener.set_nonblocking(true).unwrap();
     let port = listener.local_addr().unwrap().port();
     let node = |code: &str| format!("node -e 'try {{ {code} }} catch {{}}'");
-    let python = |code: &str| format!("python3 -c 'import asyncio, os, socket, threading; {code}'");
+    let python = |code: &str| format!("python3 -c 'import asyncio, os, socket; {code}'");
     let address = format!("127.0.0.1:{port}");
     for (command, message) in [
         (
@@ -276,7 +276,10 @@ fn escapes_are_named() {
             "real socket",
         ),
         (python(r#"os.system("true")"#), "subprocess"),
-        (python("threading.Thread().start()"), "thread"),
+        (
+            python("import _thread; _thread.start_new_thread(print, ())"),
+            "thread",
+        ),
     ] {
         let err = sim(&command, &[CALM]).expect(2).err;
         assert!(

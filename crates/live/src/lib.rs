@@ -3,6 +3,7 @@
 mod connection;
 mod consumers;
 mod error;
+mod external;
 mod faults;
 mod generator;
 mod interrupt;
@@ -20,6 +21,7 @@ pub use connection::access::{Access, Identity};
 pub use connection::connect::{Connection, Connector};
 pub use error::LiveError;
 pub use error::without_credentials;
+pub use external::{Disturbances, ExternalLoad};
 pub use generator::ceiling::Ceilings;
 pub use generator::clock::Clock;
 pub use generator::fleet::{Ended, PublisherFailure};

@@ -28,7 +28,7 @@ pub use run::{
     simulate_program,
 };
 pub use tidegate_core::queue;
-pub use wire::{backend, run_publisher};
+pub use wire::{Transcript, backend, run_publisher};
 pub use world::{Progress, World};
 
 /// A scenario that the simulator cannot run.

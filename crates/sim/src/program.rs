@@ -2,9 +2,11 @@
 //!
 //! The simulator owns time and the network. The process runs only during [`Process::run`], and its clock starts at zero.
 
+use std::sync::Arc;
+
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
-use tidegate_model::event::PublisherId;
+use tidegate_model::event::{BatchNumber, PublisherId};
 use tidegate_scenario::Publishers;
 
 /// Starts one process for each fast publisher of a scenario.
@@ -19,6 +21,29 @@ pub trait Program: Sync {
         publisher: PublisherId,
         seed: Seed,
     ) -> Result<Box<dyn Process>, String>;
+
+    /// Learns, at the end of a run, whose calls drove a batch.
+    fn attribute(&self, batch: BatchNumber, origin: Origin);
+}
+
+/// A client package that a program has loaded.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Package {
+    /// Its name in its registry, or its module path.
+    pub name: String,
+    /// Its version.
+    pub version: String,
+}
+
+/// Whose calls drove a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The program reports no calls.
+    Unreported,
+    /// The shim saw every reported call return from this package.
+    Package(Arc<Package>),
+    /// The application published the batch, or reported at least one of its calls itself.
+    Application,
 }
 
 /// A running program, which is killed on drop.
@@ -75,6 +100,8 @@ pub struct CallResult {
     pub has_failed: bool,
     /// What the error tells the application, if the program says so.
     pub kind: Option<ErrorKind>,
+    /// The package that it returned from, unless the application reported it.
+    pub package: Option<Arc<Package>>,
 }
 
 /// What an application can learn from the error of a call.

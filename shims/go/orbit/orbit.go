@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"reflect"
+	"runtime/debug"
 	"strings"
 
 	"github.com/nats-io/nats.go"
@@ -15,9 +16,25 @@ import (
 	"tidegate"
 )
 
-// Watch returns a publisher that passes the result of each call to [tidegate.ReportKind].
+// Watch returns a publisher that passes the result of each call to [tidegate.ReportFrom].
 func Watch(publisher jetstreamext.FastPublisher) jetstreamext.FastPublisher {
-	return watched{FastPublisher: publisher, id: batchID(publisher)}
+	return watched{FastPublisher: publisher, id: batchID(publisher), source: sourceOf(publisher)}
+}
+
+// sourceOf returns the module and version of the package's own publisher. It is empty for a wrapper, which may change
+// the results, and for a module that go.mod replaces.
+func sourceOf(publisher jetstreamext.FastPublisher) string {
+	build, isKnown := debug.ReadBuildInfo()
+	value := reflect.Indirect(reflect.ValueOf(publisher))
+	if !isKnown || !value.IsValid() {
+		return ""
+	}
+	for _, module := range build.Deps {
+		if module.Path == value.Type().PkgPath() && module.Replace == nil {
+			return module.Path + " " + module.Version
+		}
+	}
+	return ""
 }
 
 // batchID reads the ID, which the package does not export. Without it, reports apply to the latest batch.
@@ -55,7 +72,7 @@ func kindOf(err error) tidegate.Kind {
 
 type watched struct {
 	jetstreamext.FastPublisher
-	id string
+	id, source string
 }
 
 func (w watched) Add(subject string, data []byte, options ...jetstreamext.BatchMsgOpt) (*jetstreamext.FastPubAck, error) {
@@ -83,7 +100,7 @@ func (w watched) added(ack *jetstreamext.FastPubAck, err error) (*jetstreamext.F
 	if ack != nil {
 		count = ack.AckSequence
 	}
-	tidegate.ReportKind(tidegate.Add, count, err, w.id, kindOf(err))
+	tidegate.ReportFrom(w.source, tidegate.Add, count, err, w.id, kindOf(err))
 	return ack, err
 }
 
@@ -92,6 +109,6 @@ func (w watched) committed(ack *jetstreamext.BatchAck, err error) (*jetstreamext
 	if ack != nil {
 		count = ack.BatchSize
 	}
-	tidegate.ReportKind(tidegate.Commit, count, err, w.id, kindOf(err))
+	tidegate.ReportFrom(w.source, tidegate.Commit, count, err, w.id, kindOf(err))
 	return ack, err
 }

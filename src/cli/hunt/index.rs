@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tidegate_hunt::{Finding, Report};
+use tidegate_hunt::{BaselineComparison, Finding, Report};
 use tidegate_report::document::{Banner, Block, Document, Line, Table, Text, Tone};
 use tidegate_report::text::{count, percent};
 
@@ -21,6 +21,10 @@ pub(super) fn document(report: &Report, subject: &str) -> Document {
     };
     let mut banner = Banner::new(subject, tone, answer);
     banner.lines.extend(summary.map(Line::new));
+    for warning in report.baseline.iter().flat_map(|it| &it.warnings) {
+        let line = Line::labelled(Tone::Notable, "baseline", warning.as_str());
+        banner.lines.push(line);
+    }
 
     let mut document = Document::new(format!("Hunt in {subject}: {answer}"));
     document.push_detail(Block::Title(format!("Hunt: {subject}")));
@@ -48,6 +52,11 @@ pub(super) fn document(report: &Report, subject: &str) -> Document {
     document.push_detail(Table::new("Findings", &headings, overview));
     for finding in &report.findings {
         document.push(explain(finding));
+    }
+    if let Some(baseline) = &report.baseline {
+        for banner in compare(baseline) {
+            document.push(banner);
+        }
     }
     if !report.filtered.is_empty() {
         let others = report.filtered.iter().map(|other| {
@@ -79,14 +88,37 @@ pub(super) fn document(report: &Report, subject: &str) -> Document {
     document
 }
 
+/// One banner, and so one passing test case, for each cause of the baseline.
+fn compare(baseline: &BaselineComparison) -> Vec<Banner> {
+    let groups = [
+        (&baseline.known, Tone::Notable, "KNOWN"),
+        (&baseline.no_longer_found, Tone::Good, "NO LONGER FOUND"),
+    ];
+    let mut banners = Vec::new();
+    for (causes, tone, answer) in groups {
+        for cause in causes {
+            let mut banner = Banner::new(&cause.to_string(), tone, answer);
+            banner.subject.push(cause.id.as_str().into());
+            if let Some(bug) = &cause.known_bug {
+                banner.lines.push(Line::new(bug.to_string()));
+            }
+            banners.push(banner);
+        }
+    }
+    banners
+}
+
 fn explain(finding: &Finding) -> Banner {
     // One cause can show as a stall and as a violation.
-    let case = format!("{}: {}", finding.kind, finding.id);
+    let case = finding.summary().to_string();
     let mut banner = Banner::new(&case, Tone::Bad, finding.kind.to_uppercase());
     banner.subject.push(name(finding));
     let race = "A race: other seeds or latencies may not trigger it.";
     let lines = &mut banner.lines;
     lines.push(Line::new(finding.cause.as_str()));
+    if let Some(bug) = &finding.known_bug {
+        lines.push(Line::new(bug.to_string()));
+    }
     if finding.timing_dependent {
         lines.push(Line::new(race));
     }

@@ -1,5 +1,6 @@
 //! `tidegate hunt`: searches for failures and saves a shrunk scenario for each cause.
 
+mod baseline;
 mod confirm;
 mod index;
 
@@ -14,7 +15,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Arg, Args, ValueHint};
 use tidegate_core::protocol::Protocol;
-use tidegate_hunt::{Finding, Huntable, Limits, Report, Reproduction, Space};
+use tidegate_hunt::{Finding, Huntable, Limits, Report, Reproduction, Space, Subject};
 
 use super::ci::CiArguments;
 use super::folder::{self, Folder};
@@ -67,13 +68,14 @@ Examples:
   tidegate hunt --repaired --seeds 1..5000 --json
   tidegate hunt example:quickstart --budget 10s
   tidegate hunt --exec 'python publish.py' --budget 60s
+  tidegate hunt --exec 'npx tsx importer.ts' --seeds 1..200 --baseline hunt.json
   tidegate hunt --profile go --confirm
   tidegate hunt --real-server 2.15.1 --budget 10m
 
 Settings from the file and the flags stay fixed. Each seed varies the others and adds random faults.
 Each finding is saved as a scenario for `tidegate sim`, with an HTML report.
 
-Exit codes: 0 no findings, 1 findings, 2 invalid usage or input, 3 environment failure;
+Exit codes: 0 no new findings, 1 findings, 2 invalid usage or input, 3 environment failure;
 129, 130 or 143 interrupted by a signal (the findings so far are written).";
 
 #[derive(Args, Debug)]
@@ -99,6 +101,9 @@ pub(super) struct HuntArguments {
     /// Shrink and report only these causes or kinds, such as window-deadlock or stall; others are counted
     #[arg(long, alias = "causes", value_name = "CAUSE", value_delimiter = ',', value_parser = parse_cause)]
     cause: Vec<String>,
+    /// Fail only on causes that this hunt.json of an earlier hunt lacks
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    baseline: Option<PathBuf>,
     #[command(flatten)]
     exec: ExecArguments,
     #[command(flatten)]
@@ -276,7 +281,11 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
             scenario: Box::new(scenario.portable()?),
             synthetic: arguments.synthetic,
         },
-        name,
+        baseline::subject(
+            name,
+            &serde_json::json!([scenario.document()?, arguments.synthetic]),
+            command.as_ref(),
+        ),
         &space.unmodelled,
         command.as_ref(),
         arguments,
@@ -313,7 +322,7 @@ impl ProtocolCommand for HuntArguments {
         run(
             &space,
             &for_workers,
-            scenario.file(),
+            baseline::subject(scenario.file(), &serde_json::json!(scenario.settings), None),
             &Arc::default(),
             None,
             self,
@@ -321,17 +330,23 @@ impl ProtocolCommand for HuntArguments {
     }
 }
 
-/// Hunts in the space of any protocol. `file` names the default output folder. The hunt ends with a usage error
+/// Hunts in the space of any protocol. The scenario of `subject` names the default output folder. The hunt ends with a usage error
 /// once `refusal` is set.
 pub(super) fn run<S: Space>(
     space: &S,
     for_workers: &SearchSpace,
-    file: &str,
+    subject: Subject,
     refusal: &Arc<OnceLock<String>>,
     command: Option<&ShellCommand>,
     arguments: &HuntArguments,
 ) -> Result<(), Failure> {
-    arguments.ci.check(arguments.file.as_slice())?;
+    let file = &subject.scenario;
+    let inputs = [arguments.file.as_slice(), arguments.baseline.as_slice()].concat();
+    arguments.ci.check(&inputs)?;
+    let earlier = arguments.baseline.as_deref();
+    let earlier = earlier
+        .map(|path| baseline::read(path, &subject))
+        .transpose()?;
     let mut confirming = arguments.confirm.servers()?;
     let interrupt = Interrupt::catch()?;
     let default = Path::new("results").join(format!("{}-hunt", folder::stem(file)));
@@ -339,6 +354,9 @@ pub(super) fn run<S: Space>(
     let mut limits = Limits::default()
         .jobs(arguments.jobs.unwrap_or(0) as usize)
         .stop(Arc::clone(interrupt.flag()));
+    if let Some(earlier) = earlier {
+        limits = limits.baseline(earlier);
+    }
     for cause in &arguments.cause {
         limits = limits.cause(cause);
     }
@@ -372,6 +390,7 @@ pub(super) fn run<S: Space>(
     if let Some(why) = refusal.get() {
         return Err(Failure::Usage(format!("{file}: {why}")));
     }
+    report.subject = Some(subject.clone());
     for finding in &mut report.findings {
         finding.go_overlay = command.is_some_and(ShellCommand::has_go_overlay);
     }
@@ -407,14 +426,21 @@ pub(super) fn run<S: Space>(
     failure.map_or(Ok(()), Err)?;
     confirmed?;
     let location = format!("see {}", folder.path.display());
+    let new = if report.baseline.is_some() {
+        "new "
+    } else {
+        ""
+    };
     let outcome = match (interrupt.signal(), report.findings.len()) {
         (Some(number), _) => Err(Failure::Signal {
             number,
             left: Some(location),
         }),
         (None, 0) => Ok(()),
-        (None, 1) => Err(Failure::Unexpected(format!("1 finding; {location}"))),
-        (None, count) => Err(Failure::Unexpected(format!("{count} findings; {location}"))),
+        (None, 1) => Err(Failure::Unexpected(format!("1 {new}finding; {location}"))),
+        (None, count) => Err(Failure::Unexpected(format!(
+            "{count} {new}findings; {location}"
+        ))),
     };
     arguments.ci.conclude("hunt", &index, outcome)
 }
@@ -433,7 +459,7 @@ fn with_progress<T>(
         after_seed();
         for problem in problems {
             let mut causes = causes.lock().unwrap_or_else(PoisonError::into_inner);
-            if causes.insert((problem.kind.clone(), problem.id.clone())) {
+            if causes.insert(problem.key()) {
                 shown.set_message(format!(", {} found, latest: {}", causes.len(), problem.id));
             }
         }
@@ -472,6 +498,14 @@ fn text(report: &Report) -> String {
     if (1..all).contains(&server) && is_modelled {
         text += &format!(
             "Known server bugs alone cause {server} of the {all} findings; add --repaired to test only the client.\n"
+        );
+    }
+    let inherited = report.findings.iter().filter(|it| it.known_bug.is_some());
+    let inherited = inherited.count();
+    if inherited > 0 && report.baseline.is_none() {
+        text += &format!(
+            "Known bugs of the client package cause {inherited} of the {all} findings; to fail only on new causes, \
+             keep {REPORT_FILE} and pass it as --baseline.\n"
         );
     }
     if let Some(replay) = report.findings.iter().find_map(replay) {

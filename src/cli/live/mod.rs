@@ -15,9 +15,11 @@ use super::interrupt::Interrupt;
 use super::live_progress;
 use super::output::{Output, OutputOptions};
 use super::scale::ScaleArguments;
+use super::sim::exec::ExecArguments;
 use super::source;
 use super::target::TargetArguments;
 use super::workload::WorkloadArguments;
+use crate::run::{ShellCommand, check_live_program};
 use crate::{Cancel, Cluster, Error, RunOptions, Target};
 use checkpoint::Checkpoints;
 use metrics::Exporter;
@@ -33,6 +35,7 @@ Examples:
   tidegate live example:leader-kill-gap-ok --local 3
   tidegate live --clients 4 --msgs 100k --batch 500 --servers nats://127.0.0.1:4222
   tidegate live --rate 20k --duration 48h --local 3 --metrics 9464
+  tidegate live results/exec-hunt/resume-skipped-messages.toml --local 1 --exec 'python importer.py'
 
 Workload flags override the scenario file. With no file, --duration or --messages, each publisher
 sends 10,000 messages. Simulator-only keys are errors unless they are under [only.sim]; keys under
@@ -52,8 +55,23 @@ requires live.allow_leader_changes.
 Exit codes: 0 every run met its expectations, 1 a run did not, 2 invalid usage or input,
 3 environment failure; 129, 130 or 143 interrupted by a signal (a partial result is written).";
 
+/// The options that conflict with `--exec`.
+const NOT_WITH_EXEC: [&str; 9] = [
+    "servers",
+    "ceiling",
+    "no_verify",
+    "soak",
+    "metrics",
+    "threads",
+    "control",
+    "control_context",
+    "workers",
+];
+const EXEC_HELP: &str = "Run this quoted Node.js, Python or Go command against local servers, in place of each fast publisher";
+
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, mut_arg("calibration", |flag| flag.hide(true)))]
+#[command(mut_arg("exec", |exec| exec.help(EXEC_HELP).conflicts_with_all(NOT_WITH_EXEC)))]
 pub(super) struct LiveArguments {
     /// Scenario files, - for stdin, or example:NAME (see `tidegate init --list`); optional with workload flags
     #[arg(value_name = "FILE", value_hint = ValueHint::FilePath)]
@@ -90,6 +108,8 @@ pub(super) struct LiveArguments {
     #[arg(long, value_enum, value_name = "MODE", default_value_t = live_progress::Mode::Auto)]
     progress: live_progress::Mode,
     #[command(flatten)]
+    exec: ExecArguments,
+    #[command(flatten)]
     ci: CiArguments,
     #[command(flatten)]
     workload: WorkloadArguments,
@@ -113,12 +133,14 @@ enum Soak {
 pub(super) fn live(arguments: &LiveArguments) -> Result<(), Failure> {
     arguments.workload.reject_calibration()?;
     arguments.ci.check(&arguments.files)?;
+    let command = arguments.exec.command(&arguments.files)?;
     let inputs = arguments.workload.inputs(&arguments.files)?;
     // Before signals are caught, so that Ctrl-C ends a wait for input.
     if inputs.contains(&Some(Path::new("-"))) {
         source::stdin()?;
     }
     let interrupt = Interrupt::catch()?;
+    let command = command.map(|command| command.show_output(true).cancel(&interrupt.cancel));
     let selected = arguments.target.cluster()?;
     let servers = selected.as_ref().map(Cluster::kind);
     let scenarios = read(&inputs, arguments, servers)?;
@@ -148,15 +170,20 @@ pub(super) fn live(arguments: &LiveArguments) -> Result<(), Failure> {
         if servers.is_none() {
             cluster.resize(scenario.local_servers());
         }
-        match run_watched(
-            scenario,
-            file,
-            &mut cluster,
-            arguments,
-            exporter.as_ref(),
-            output.folder(),
-            &interrupt.cancel,
-        ) {
+        let cancel = &interrupt.cancel;
+        let ended = match &command {
+            Some(command) => run_program(scenario, file, &mut cluster, arguments, command, cancel),
+            None => run_watched(
+                scenario,
+                file,
+                &mut cluster,
+                arguments,
+                exporter.as_ref(),
+                output.folder(),
+                cancel,
+            ),
+        };
+        match ended {
             Ok(result) => {
                 done += 1;
                 output.add(result)
@@ -196,6 +223,12 @@ fn read(
     servers: Option<LiveServers>,
 ) -> Result<Vec<Spec>, Failure> {
     let scenarios = inputs.iter().map(|file| {
+        if arguments.exec.is_set() {
+            let scenario = arguments.workload.load_for_program(*file, servers)?;
+            let servers = servers.unwrap_or_else(|| LiveServers::Own(scenario.local_servers()));
+            check_live_program(&scenario, servers, arguments.strict)?;
+            return Ok(scenario);
+        }
         let mut scenario = match servers {
             Some(_) => arguments.workload.load(*file, servers),
             None => arguments.workload.load_for_own_servers(*file),
@@ -295,6 +328,26 @@ fn run_one(
         }
         crate::run::run_report(scenario, Target::Live(cluster), options)
     })
+}
+
+fn run_program(
+    scenario: &Spec,
+    file: Option<&Path>,
+    cluster: &mut Cluster,
+    arguments: &LiveArguments,
+    command: &ShellCommand,
+    cancel: &Cancel,
+) -> Result<RunReport, Error> {
+    let seed = seed(arguments, scenario);
+    let replay = format!("{} {}", replay(file, seed, arguments), command.option());
+    let options = RunOptions::default()
+        .seed(seed.0)
+        .strict(arguments.strict)
+        .cancel(cancel)
+        .log(live_progress::note)
+        .command(Some(command))
+        .replay(replay);
+    crate::run::run_report(scenario, Target::Live(cluster), options)
 }
 
 /// The command that reproduces a run.

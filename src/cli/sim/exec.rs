@@ -1,4 +1,4 @@
-//! `--exec`: a program in place of the scenario's fast publishers, for `sim` and `hunt`.
+//! `--exec`: a program in place of the scenario's fast publishers, for `sim`, `hunt` and `live`.
 
 use std::path::PathBuf;
 use std::time::Duration;

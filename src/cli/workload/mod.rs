@@ -165,6 +165,25 @@ impl WorkloadArguments {
         self.load_checked(file, Some(LiveServers::Own(1)), needed)
     }
 
+    /// Loads a scenario for a live run of a command, without what only the model has.
+    pub(super) fn load_for_program(
+        &self,
+        file: Option<&Path>,
+        servers: Option<LiveServers>,
+    ) -> Result<Spec, Failure> {
+        let servers = servers.unwrap_or(LiveServers::Own(1));
+        let scenario = self.load_checked(file, Some(servers), |_| None)?;
+        let (scenario, removed) = crate::run::without_model_settings(scenario)?;
+        if !removed.is_empty() {
+            super::print::note(&format!(
+                "{}: real servers have their own bugs and latencies, so this run ignores {}",
+                scenario.file,
+                removed.join(", ")
+            ));
+        }
+        Ok(scenario)
+    }
+
     /// The flags are read as for `servers`, and the result is checked against `actual`.
     fn load_checked(
         &self,

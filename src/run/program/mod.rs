@@ -1,29 +1,33 @@
 //! A shell command as a publisher: its environment, and the shims that put it in simulated time.
 
 mod escapes;
+mod go;
+pub(super) mod live;
 mod process;
 mod protocol;
 mod redact;
 mod words;
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tempfile::TempDir;
 
+pub(crate) use self::go::ORBIT;
 use self::process::Child;
 pub(crate) use self::process::signal_of;
 pub(crate) use self::redact::RedactedCommand;
 use super::Cancel;
 use tidegate_core::seed::Seed;
 use tidegate_driver::load::publisher_settings;
-use tidegate_model::event::PublisherId;
+use tidegate_model::event::{BatchNumber, PublisherId};
 use tidegate_real_server::{EPOCH, Overlay};
 use tidegate_report::shell_word;
 use tidegate_scenario::{Commit, Config, Publishers, SECRET_PREFIX};
-use tidegate_sim::program::{Process, Program};
+use tidegate_sim::program::{Origin, Package, Process, Program};
 
 /// Shims send connections to this address to the simulator. Without a shim, nothing listens there.
 const URL: &str = "nats://127.0.0.1:1";
@@ -47,6 +51,8 @@ pub(crate) struct ShellCommand {
     /// The variables with which Go builds programs for simulated time. Empty without `--go-overlay`.
     go_variables: Vec<(&'static str, String)>,
     shows_output: bool,
+    /// The Go client in the build information of the first process, once a hunt has asked for it.
+    linked_client: Option<Arc<OnceLock<Option<Package>>>>,
     cancel: Cancel,
 }
 
@@ -64,6 +70,7 @@ impl ShellCommand {
             timeout,
             go_variables: Vec::new(),
             shows_output: false,
+            linked_client: None,
             cancel: Cancel::default(),
         })
     }
@@ -85,6 +92,17 @@ impl ShellCommand {
     pub(crate) const fn show_output(mut self, show: bool) -> Self {
         self.shows_output = show;
         self
+    }
+
+    /// Makes the next process reveal its [Go client](Self::linked_client).
+    pub(crate) fn inspecting_build(mut self) -> Self {
+        self.linked_client = Some(Arc::default());
+        self
+    }
+
+    /// The client package that is linked into the program, if it is written in Go.
+    pub(crate) fn linked_client(&self) -> Option<&Package> {
+        self.linked_client.as_ref()?.get()?.as_ref()
     }
 
     /// Lets `cancel` end the wait for a busy process.
@@ -109,26 +127,38 @@ impl ShellCommand {
     }
 
     /// The command as the publisher of the scenario in `file`.
-    pub(crate) const fn program<'a>(
-        &'a self,
-        file: &'a str,
-        config: &'a Config,
-    ) -> impl Program + 'a {
+    pub(crate) const fn program<'a>(&'a self, file: &'a str, config: &'a Config) -> Launcher<'a> {
         Launcher {
             command: self,
             file,
             config,
+            origins: Mutex::new(BTreeMap::new()),
         }
     }
 }
 
-struct Launcher<'a> {
+/// Starts the processes of one run.
+pub(crate) struct Launcher<'a> {
     command: &'a ShellCommand,
     file: &'a str,
     config: &'a Config,
+    origins: Mutex<BTreeMap<BatchNumber, Origin>>,
+}
+
+impl Launcher<'_> {
+    /// Whose calls drove each batch of the run.
+    pub(crate) fn into_origins(self) -> BTreeMap<BatchNumber, Origin> {
+        let origins = self.origins.into_inner();
+        origins.unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Program for Launcher<'_> {
+    fn attribute(&self, batch: BatchNumber, origin: Origin) {
+        let mut origins = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
+        origins.insert(batch, origin);
+    }
+
     fn start(
         &self,
         group: &Publishers,

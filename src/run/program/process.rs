@@ -8,7 +8,7 @@ use std::io::{self, BufReader, ErrorKind, Read, Seek as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -16,13 +16,14 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
 
+use super::go::{linked_client, trapped_caller};
 use super::protocol::{self, Frame, VERSION};
 use super::{RedactedCommand, ShellCommand};
 use crate::Cancel;
 use tidegate_core::machine::Time;
 use tidegate_report::printable;
 use tidegate_scenario::redact_urls;
-use tidegate_sim::program::{Input, Output, Process, State, Turn};
+use tidegate_sim::program::{Input, Output, Package, Process, State, Turn};
 
 /// Moves the pipes to descriptors 3 and 4. This shell keeps them open, so a program can use their paths if a launcher
 /// such as `npm` or `go run` does not pass them on.
@@ -36,6 +37,8 @@ const START_TIMEOUTS: u32 = 12;
 const MAX_TURN_BYTES: usize = 512 << 20;
 /// How much of the end of the output is searched for an error message.
 const TAIL_BYTES: u64 = 8 << 10;
+/// Go prints the stack of every goroutine.
+const TRACEBACK_BYTES: u64 = 256 << 10;
 const MAX_QUOTE_CHARS: usize = 300;
 const NO_SHIM: &str = "Node.js and Python programs need NODE_OPTIONS and PYTHONPATH as tidegate sets them, and Go \
                        programs need --go-overlay or a call of tidegate.Run. For other languages, use `tidegate serve --exec`";
@@ -49,6 +52,9 @@ pub(super) struct Child {
     redacted: Arc<RedactedCommand>,
     timeout: Duration,
     has_greeted: bool,
+    /// The package that its calls currently return from.
+    package: Option<Arc<Package>>,
+    linked_client: Option<Arc<OnceLock<Option<Package>>>>,
 }
 
 /// The protocol's descriptors, with a limit on the wall time spent waiting for them.
@@ -89,6 +95,8 @@ impl Child {
             redacted: Arc::clone(&command.redacted),
             timeout: command.timeout,
             has_greeted: false,
+            package: None,
+            linked_client: command.linked_client.clone(),
         })
     }
 
@@ -125,7 +133,11 @@ impl Child {
                 Some(Frame::Time(_)) => {
                     return Err(broken("TIME is repeated, or outside the range of RUN"));
                 }
-                Some(Frame::Output(output)) => {
+                Some(Frame::Package(package)) => self.package = package.map(Arc::new),
+                Some(Frame::Output(mut output)) => {
+                    if let Output::Returned(result) = &mut output {
+                        result.package.clone_from(&self.package);
+                    }
                     bytes += size_of::<Output>();
                     if let Output::Write(_, data) = &output {
                         bytes += data.len();
@@ -172,10 +184,19 @@ impl Child {
         let status = status.map_err(|error| describe(&error))?;
         let quote = self.error_line().map(|line| format!(": {line}"));
         let quote = quote.unwrap_or_default();
+        if !status.success()
+            && let Some(place) = trapped_caller(&self.tail(TRACEBACK_BYTES).unwrap_or_default())
+        {
+            return Err(escaped(&format!(
+                "opened a real socket{place}; pass tidegate.Option() to nats.Connect, and skip other \
+                 connections when TIDEGATE_SCENARIO is set"
+            )));
+        }
         match (signal_of(status), status.code().unwrap_or_default()) {
             // The Go shim's system call filter sends it.
             (Some(signal), _) if signal == Signal::SYS.as_raw() => Err(escaped(
-                "opened a real socket or started a subprocess; pass tidegate.Option() to nats.Connect",
+                "opened a real socket or started a subprocess; pass tidegate.Option() to nats.Connect, and skip \
+                 subprocesses when TIDEGATE_SCENARIO is set",
             )),
             (Some(signal), _) => Ok(State::Killed(format!("was killed by signal {signal}"))),
             (None, 0) => Ok(State::Finished),
@@ -193,13 +214,18 @@ impl Child {
         }
     }
 
+    /// The last `bytes` of the output, without secrets.
+    fn tail(&self, bytes: u64) -> Option<String> {
+        let length = self.output.metadata().ok()?.len();
+        let mut tail = vec![0; length.min(bytes) as usize];
+        let start = length.saturating_sub(bytes);
+        self.output.read_exact_at(&mut tail, start).ok()?;
+        Some(self.redacted.scrub(&String::from_utf8_lossy(&tail)))
+    }
+
     /// The line of the output that best explains a failure.
     fn error_line(&self) -> Option<String> {
-        let length = self.output.metadata().ok()?.len();
-        let mut tail = vec![0; length.min(TAIL_BYTES) as usize];
-        let start = length.saturating_sub(TAIL_BYTES);
-        self.output.read_exact_at(&mut tail, start).ok()?;
-        let tail = self.redacted.scrub(&String::from_utf8_lossy(&tail));
+        let tail = self.tail(TAIL_BYTES)?;
         // The frames of stack traces are indented.
         let is_message = |line: &&str| line.starts_with(|c: char| !c.is_whitespace());
         let mut lines = tail.lines().rev().filter(is_message);
@@ -220,6 +246,9 @@ impl Process for Child {
         if !self.has_greeted {
             self.greet()?;
             self.has_greeted = true;
+            if let Some(client) = &self.linked_client {
+                client.get_or_init(|| linked_client(self.pipes.get_ref().shell.id()));
+            }
         }
         let pipes = self.pipes.get_mut();
         pipes.time_left = self.timeout;

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Read as _};
 
 use tidegate_core::machine::Time;
-use tidegate_sim::program::{CallResult, ErrorKind, Input, Output, State};
+use tidegate_sim::program::{CallResult, ErrorKind, Input, Output, Package, State};
 
 pub(super) const VERSION: u64 = 1;
 const MAX_LINE_BYTES: u64 = 256;
@@ -18,6 +18,8 @@ pub(super) enum Frame {
     /// The program did something that cannot be simulated.
     Escape(String),
     Idle(State),
+    /// The package that the following calls return from, or `None` for the application.
+    Package(Option<Package>),
 }
 
 /// The frames that start a turn.
@@ -89,8 +91,14 @@ pub(super) fn read(from: &mut impl BufRead) -> io::Result<Option<Frame>> {
                 count: (count != "-").then(|| number(count)).transpose()?,
                 has_failed: kind.is_some() || !error.is_empty(),
                 kind,
+                package: None,
             }))
         }
+        ["PACKAGE"] => Frame::Package(None),
+        ["PACKAGE", name, version] => Frame::Package(Some(Package {
+            name: name.to_owned(),
+            version: version.to_owned(),
+        })),
         ["ESCAPE", length] => Frame::Escape(text(body(length)?)),
         ["IDLE", "unknown"] => Frame::Idle(State::Idle),
         ["IDLE", "never"] => Frame::Idle(State::IdleUntil(Time::NEVER)),
@@ -129,6 +137,7 @@ mod tests {
             count: Some(7),
             has_failed: true,
             kind: None,
+            package: None,
         };
         let expected = [
             Frame::Time(Time::from_nanos(5)),
@@ -149,6 +158,7 @@ mod tests {
                 count: None,
                 has_failed: true,
                 kind: Some(kind),
+                package: None,
             };
             let read = frames(format!("RETURN commit B - {name} 0\n").as_bytes());
             assert_eq!(read.unwrap(), [Frame::Output(Output::Returned(result))]);
@@ -161,6 +171,7 @@ mod tests {
             "\n",
             "IDLE",
             "IDLE -1\n",
+            "PACKAGE nats\n",
             "DIAL 4294967296\n",
             "WRITE 1 5\nabc",
             "WRITE 1 99999999999\n",

@@ -75,6 +75,10 @@ causes! {
         "a commit returned a count that no PubAck reported",
     PUBLISHER_PANICKED = "publisher-panicked":
         "the publisher's code panicked",
+    RESUME_SKIPPED_MESSAGES = "resume-skipped-messages":
+        "the program continued after a failed batch and exited with success, without messages that the stream lacks",
+    RESUME_REPEATED_MESSAGES = "resume-repeated-messages":
+        "the program continued after a failed batch by storing messages again that it knew to be stored",
     STATUS_MISREAD = "status-misread":
         "a status message was reported as a parse error or a generic error",
     FIRST_ADD_BLOCKED = "first-add-blocked":

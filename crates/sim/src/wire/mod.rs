@@ -21,6 +21,7 @@ mod run;
 mod share;
 mod tap;
 
+pub use program::Transcript;
 pub use run::run_publisher;
 pub(super) use run::{run, run_custom, run_on, run_program};
 

@@ -40,6 +40,30 @@ pub struct Mark {
     position: usize,
 }
 
+impl Mark {
+    pub(super) const fn new(at: Time, position: usize) -> Self {
+        Self { at, position }
+    }
+}
+
+/// `events`, with each of the `late` ones in its place.
+pub(super) fn merged(
+    events: Vec<(Time, Event)>,
+    mut late: Vec<(Mark, Event)>,
+) -> Vec<(Time, Event)> {
+    late.sort_by_key(|(mark, _)| mark.position);
+    let mut earlier = events.into_iter();
+    let mut merged = Vec::with_capacity(earlier.len() + late.len());
+    let mut position = 0;
+    for (mark, event) in late {
+        merged.extend(earlier.by_ref().take(mark.position - position));
+        merged.push((mark.at, event));
+        position = mark.position;
+    }
+    merged.extend(earlier);
+    merged
+}
+
 struct Events {
     triggers: RefCell<Triggers>,
     clock: Rc<RunClock>,
@@ -112,18 +136,13 @@ impl Log {
     }
 
     /// Inserts events at earlier places. Only the observers see them.
-    pub(super) fn insert(&self, mut late: Vec<(Mark, Event)>) {
-        late.sort_by_key(|(mark, _)| mark.position);
-        let mut earlier = self.0.unseen.take().into_iter();
-        let mut merged = Vec::with_capacity(earlier.len() + late.len());
-        let mut position = 0;
-        for (mark, event) in late {
-            merged.extend(earlier.by_ref().take(mark.position - position));
-            merged.push((mark.at, event));
-            position = mark.position;
-        }
-        merged.extend(earlier);
-        self.0.unseen.replace(merged);
+    pub(super) fn insert(&self, late: Vec<(Mark, Event)>) {
+        self.0.unseen.replace(merged(self.0.unseen.take(), late));
+    }
+
+    /// Shows the events to `observer`, and keeps them.
+    pub(super) fn peek(&self, observer: &mut dyn Observer) {
+        observer.see_all(&self.0.unseen.borrow());
     }
 
     pub(super) fn push(&self, at: Time, event: Event) {

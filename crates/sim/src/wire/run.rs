@@ -7,7 +7,7 @@ use super::backend::Launcher;
 use super::custom::Taps;
 use super::hidden::HiddenValues;
 use super::hosts;
-use super::program::Programs;
+use super::program::{Contents, Programs};
 use super::publisher::{Mark, PublisherContext, Shared};
 use super::share::{link, share};
 use super::{REAL_SERVER, SERVER, host_of, patch};
@@ -345,15 +345,19 @@ impl<'s, S: Substrate> World<'s, S> {
         self.finish(ended);
         let programs = self.programs.as_ref().expect("the run has programs");
         if ended != Ended::Stopped {
-            programs.require_batches()?;
+            programs.processes.require_batches()?;
         }
-        self.complete_log(ended, programs.endings())?;
-        let settings = programs.judged_settings(self.settings);
+        self.complete_log(ended, programs.processes.endings())?;
+        let mut contents = Contents::default();
+        self.shared.log.peek(&mut contents);
+        let settings = programs.processes.judged_settings(self.settings);
         let mut observers = Observers::of(&settings, true, observer);
-        observers.check_clients(programs.checks());
+        observers.check_clients(programs.processes.checks());
         let steps = self.shared.log.drain(&mut observers);
         let mut simulated = self.conclude(ended, observers, steps);
-        programs.review(&mut simulated.outcome.seen.findings);
+        let findings = &mut simulated.outcome.seen.findings;
+        programs.processes.review(&contents, findings);
+        programs.attribute_batches();
         Ok(simulated)
     }
 

@@ -1,6 +1,7 @@
 //! One batch of a process: when it waits, and when and how it ends.
 
-use crate::program::{CallResult, ErrorKind, SocketId};
+use super::resume::FailedBatch;
+use crate::program::{CallResult, ErrorKind, Origin, SocketId};
 use crate::wire::publisher::Mark;
 use tidegate_core::machine::Time;
 use tidegate_driver::client::ObservedBatch;
@@ -58,7 +59,11 @@ pub(super) struct Batch {
     pub(super) inbox: String,
     pub(super) socket: SocketId,
     pub(super) is_subscribed: bool,
+    pub(super) origin: Origin,
     observed: ObservedBatch,
+    /// The most messages that any ack has let it have in flight.
+    largest_window: u64,
+    outstanding_acks: u8,
     gap: GapMode,
     /// The flow of the latest ack, or 0 before the first.
     flow: u64,
@@ -95,6 +100,9 @@ impl Batch {
             inbox: inbox.to_owned(),
             socket,
             is_subscribed: true,
+            origin: Origin::Unreported,
+            largest_window: 0,
+            outstanding_acks,
             observed: ObservedBatch::new(number, gap, outstanding_acks),
             gap,
             flow: 0,
@@ -156,6 +164,8 @@ impl Batch {
             ControlFrame::PubAck(ack) => self.final_count = Some(ack.count.unwrap_or_default().0),
             ControlFrame::Refused(_) | ControlFrame::Status(_) => {}
         }
+        let window = self.flow * u64::from(self.outstanding_acks);
+        self.largest_window = self.largest_window.max(window);
         self.observed.receive(frame)
     }
 
@@ -233,6 +243,17 @@ impl Batch {
             || (has_waited && self.is_waiting());
     }
 
+    /// Ends a batch whose first frame leaves the client's buffer only after its call has failed. Nobody waits for it.
+    pub(super) fn time_out_unsent(&mut self, mark: Mark) {
+        let moment = Moment {
+            mark,
+            is_at_rest: false,
+        };
+        self.is_subscribed = false;
+        let nothing = BatchSequence(0);
+        self.end(Evidence::Report, moment, Outcome::TimedOut, 0, nothing);
+    }
+
     /// Ends the batch because its program crashed, which says nothing about its waits.
     pub(super) fn crash(&mut self) {
         if let Some(ending) = &mut self.ending
@@ -270,6 +291,13 @@ impl Batch {
 
     /// Records the result of a call, and returns the event if it ends a wait.
     pub(super) fn returned(&mut self, result: &CallResult, moment: Moment) -> Option<Event> {
+        self.origin = match (&self.origin, &result.package) {
+            (Origin::Unreported, Some(package)) => Origin::Package(package.clone()),
+            (Origin::Package(earlier), Some(package)) if earlier == package => {
+                Origin::Package(package.clone())
+            }
+            _ => Origin::Application,
+        };
         self.given = self.given.max(result.count.unwrap_or(0));
         let given = BatchSequence(self.given);
         let is_reported = self.has_ended_by(Evidence::Report);
@@ -366,6 +394,26 @@ impl Batch {
             }
             Outcome::ClientError => ending.evidence == Evidence::Report,
             Outcome::EndedByServer | Outcome::Refused | Outcome::NoResponders => true,
+        })
+    }
+
+    /// Where the program should resume, if the batch failed or was cut short in gap mode fail.
+    pub(super) fn failure(&self) -> Option<FailedBatch> {
+        let (sent, acknowledged) = (self.observed.sent().0, self.observed.acknowledged().0);
+        let has_failed = match self.ending?.outcome {
+            Outcome::Abandoned | Outcome::Interrupted => false,
+            Outcome::Committed => acknowledged < sent,
+            _ => true,
+        };
+        let known = match self.origin {
+            // The client cannot have sent so much without processing the ack for this.
+            Origin::Unreported => sent.saturating_sub(self.largest_window + 1),
+            Origin::Package(_) | Origin::Application => self.given,
+        };
+        (has_failed && self.gap == GapMode::Fail).then_some(FailedBatch {
+            number: self.number,
+            acknowledged,
+            known: known.min(acknowledged),
         })
     }
 

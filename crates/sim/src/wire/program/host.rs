@@ -214,7 +214,7 @@ impl Drop for Host {
 }
 
 /// Applies the scenario's header rules, so that the server rejects messages without the program's help.
-fn add_headers(publish: &mut Publish, rules: &[HeaderRule]) {
+pub(super) fn add_headers(publish: &mut Publish, rules: &[HeaderRule]) {
     let Some(subject) = publish.reply.as_ref().filter(|_| !rules.is_empty()) else {
         return;
     };
@@ -224,15 +224,22 @@ fn add_headers(publish: &mut Publish, rules: &[HeaderRule]) {
     };
     let applies = |rule: &&HeaderRule| (rule.from.into()..=rule.to.into()).contains(&sequence);
     for rule in rules.iter().filter(applies) {
-        let own = publish.header.as_deref().map(HeaderBlock::parse);
-        let Ok(mut block) = own.unwrap_or_else(|| Ok(HeaderBlock::default())) else {
-            return;
-        };
-        block.headers.remove(&rule.name);
-        if block.headers.append(&rule.name, &rule.value).is_ok() {
-            let mut bytes = Vec::new();
-            block.write_to(&mut bytes);
-            publish.header = Some(bytes.into());
-        }
+        add_header(publish, &rule.name, &rule.value);
+    }
+}
+
+/// Sets a header, unless the message's header block is invalid.
+pub(super) fn add_header(publish: &mut Publish, name: &str, value: &str) {
+    // nats.js sends a block of no bytes if there are no headers.
+    let own = publish.header.as_deref().filter(|block| !block.is_empty());
+    let own = own.map(HeaderBlock::parse);
+    let Ok(mut block) = own.unwrap_or_else(|| Ok(HeaderBlock::default())) else {
+        return;
+    };
+    block.headers.remove(name);
+    if block.headers.append(name, value).is_ok() {
+        let mut bytes = Vec::new();
+        block.write_to(&mut bytes);
+        publish.header = Some(bytes.into());
     }
 }

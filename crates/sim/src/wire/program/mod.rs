@@ -1,21 +1,29 @@
 //! Publishers in other processes, which run in lockstep with the simulation.
 //!
 //! `host` exchanges turns with a process, `sockets` holds its connections, `traffic` derives client events from its
-//! frames and reported calls, and `batch` decides how each of its batches ended.
+//! frames and reported calls, and `batch` decides how each of its batches ended. `resume` judges what it
+//! published after a failure. In a live run, `transcript` takes the place of `host`, and `read_back` that of the server's
+//! events.
 //!
 //! That a program gave up on a batch often shows only later, for example when it reconnects without subscribing again.
 //! So the log is kept until the run ends, and completed before any observer sees it.
 
 mod batch;
+mod context;
 mod host;
+mod read_back;
+mod resume;
 mod sockets;
 mod traffic;
+mod transcript;
 
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 
 use self::host::Host;
+pub(super) use self::resume::Contents;
 use self::traffic::Traffic;
+pub use self::transcript::Transcript;
 use super::publisher::{Mark, PublisherContext};
 use crate::SimError;
 use crate::program::Program;
@@ -34,7 +42,7 @@ const MAX_PROCESSES: u32 = 64;
 pub(super) struct Programs<'a> {
     program: &'a dyn Program,
     seed: Seed,
-    traffic: Vec<Rc<RefCell<Traffic>>>,
+    pub(super) processes: Processes,
     /// The first reason why the run says nothing about the program.
     error: Rc<OnceCell<String>>,
 }
@@ -46,22 +54,13 @@ impl<'a> Programs<'a> {
         config: &Config,
         seed: Seed,
     ) -> Result<Self, SimError> {
-        let groups = config.publishers.iter();
-        let fast = groups.filter(|group| group.client.is_fast_ingest());
-        match fast.map(|group| group.count).sum::<u32>() {
-            0 => Err(error(
-                "the scenario has no fast publisher to replace; remove its `client` key",
-            )),
-            count if count > MAX_PROCESSES => Err(error(&format!(
-                "each of the {count} publishers would be a process; use at most {MAX_PROCESSES}"
-            ))),
-            _ => Ok(Self {
-                program,
-                seed,
-                traffic: Vec::new(),
-                error: Rc::default(),
-            }),
-        }
+        check_count(config)?;
+        Ok(Self {
+            program,
+            seed,
+            processes: Processes::default(),
+            error: Rc::default(),
+        })
     }
 
     /// Starts the process of a publisher, one of `clients` clients, and returns the task of its host.
@@ -77,8 +76,8 @@ impl<'a> Programs<'a> {
         let process = self.program.start(group, context.publisher, seed);
         let process = process.map_err(|why| error(&why))?;
         let context = Rc::new(context);
-        let traffic = Rc::new(RefCell::new(Traffic::new(Rc::clone(&context), group)));
-        self.traffic.push(Rc::clone(&traffic));
+        let traffic = Rc::new(RefCell::new(Traffic::new(Rc::clone(&context) as _, group)));
+        self.processes.0.push(Rc::clone(&traffic));
         let host = Host::new(context, process, traffic, group, clients);
         Ok(Box::pin(host.run(
             delay,
@@ -92,9 +91,31 @@ impl<'a> Programs<'a> {
         self.error.get().map_or(Ok(()), |why| Err(error(why)))
     }
 
+    /// Tells the program whose calls drove each batch.
+    pub(super) fn attribute_batches(&self) {
+        for traffic in &self.processes.0 {
+            for (batch, origin) in traffic.borrow().origins() {
+                self.program.attribute(batch, origin);
+            }
+        }
+    }
+
+    /// The error for processes that are still not connected at the deadline.
+    pub(super) fn unconnected(deadline: Time) -> SimError {
+        error(&format!(
+            "the command did not connect to NATS_URL within {deadline} of simulated time"
+        ))
+    }
+}
+
+/// The traffic of each process of a run.
+#[derive(Default)]
+pub(super) struct Processes(Vec<Rc<RefCell<Traffic>>>);
+
+impl Processes {
     /// Fails unless there is something to judge.
     pub(super) fn require_batches(&self) -> Result<(), SimError> {
-        if self.traffic.iter().all(|one| one.borrow().is_empty()) {
+        if self.0.iter().all(|one| one.borrow().is_empty()) {
             Err(error(
                 "the command published no fast batch, so there is nothing to judge",
             ))
@@ -105,13 +126,13 @@ impl<'a> Programs<'a> {
 
     /// The ends of all batches, with their places in the log.
     pub(super) fn endings(&self) -> Vec<(Mark, Event)> {
-        let events = self.traffic.iter().flat_map(|one| one.borrow().endings());
+        let events = self.0.iter().flat_map(|one| one.borrow().endings());
         events.collect()
     }
 
     /// The settings for the judges. A program may ignore `ack_timeout`, so a shorter one that it showed takes its place.
     pub(super) fn judged_settings(&self, config: &Config) -> Config {
-        let shown = self.traffic.iter();
+        let shown = self.0.iter();
         let shown = shown.filter_map(|one| one.borrow().ack_timeout()).min();
         let mut config = config.clone();
         for group in &mut config.publishers {
@@ -124,7 +145,7 @@ impl<'a> Programs<'a> {
 
     /// How much the events reveal about the clients.
     pub(super) fn checks(&self) -> ClientChecks {
-        if self.traffic.iter().all(|one| one.borrow().reports_calls()) {
+        if self.0.iter().all(|one| one.borrow().reports_calls()) {
             ClientChecks::Calls
         } else {
             ClientChecks::Wire
@@ -132,17 +153,24 @@ impl<'a> Programs<'a> {
     }
 
     /// Corrects the findings with what events cannot express.
-    pub(super) fn review(&self, findings: &mut Findings) {
-        for traffic in &self.traffic {
-            traffic.borrow().review(findings);
+    pub(super) fn review(&self, contents: &Contents, findings: &mut Findings) {
+        for traffic in &self.0 {
+            traffic.borrow().review(contents, findings);
         }
     }
+}
 
-    /// The error for processes that are still not connected at the deadline.
-    pub(super) fn unconnected(deadline: Time) -> SimError {
-        error(&format!(
-            "the command did not connect to NATS_URL within {deadline} of simulated time"
-        ))
+fn check_count(config: &Config) -> Result<(), SimError> {
+    let groups = config.publishers.iter();
+    let fast = groups.filter(|group| group.client.is_fast_ingest());
+    match fast.map(|group| group.count).sum::<u32>() {
+        0 => Err(error(
+            "the scenario has no fast publisher to replace; remove its `client` key",
+        )),
+        count if count > MAX_PROCESSES => Err(error(&format!(
+            "each of the {count} publishers would be a process; use at most {MAX_PROCESSES}"
+        ))),
+        _ => Ok(()),
     }
 }
 

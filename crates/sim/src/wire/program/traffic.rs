@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::batch::{Batch, Evidence, Moment};
-use crate::program::{CallResult, SocketId, State};
-use crate::wire::publisher::{Mark, PublisherContext};
+use super::context::Context;
+use super::resume::{Contents, Messages, Position};
+use crate::program::{CallResult, Origin, SocketId, State};
+use crate::wire::publisher::Mark;
 use tidegate_core::machine::Time;
-use tidegate_driver::client::{ClientContext as _, read_control_frame};
-use tidegate_driver::load::World as _;
+use tidegate_driver::client::read_control_frame;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::error_code::ErrorCode;
@@ -22,7 +23,7 @@ use tidegate_scenario::{Commit, Publishers};
 const ADR_OUTSTANDING_ACKS: u8 = 3;
 
 pub(super) struct Traffic {
-    context: Rc<PublisherContext>,
+    context: Rc<dyn Context>,
     outstanding_acks: u8,
     ack_timeout: Time,
     /// The outcome of a batch that the program leaves without a commit.
@@ -41,11 +42,16 @@ pub(super) struct Traffic {
     /// The subject of the latest batch's first frame.
     batch_subject: Option<Token>,
     has_reported: bool,
+    /// The IDs of the batches that failed while the client buffered their frames. It may still send them.
+    failed_unsent: BTreeSet<String>,
+    messages: Messages,
+    /// When the process exited, and whether with status 0.
+    exit: Option<(Time, bool)>,
     violations: Vec<Violation>,
 }
 
 impl Traffic {
-    pub(super) fn new(context: Rc<PublisherContext>, group: &Publishers) -> Self {
+    pub(super) fn new(context: Rc<dyn Context>, group: &Publishers) -> Self {
         Self {
             context,
             outstanding_acks: group.outstanding_acks,
@@ -63,15 +69,18 @@ impl Traffic {
             has_lost_connection: false,
             batch_subject: None,
             has_reported: false,
+            failed_unsent: BTreeSet::new(),
+            messages: Messages::default(),
+            exit: None,
             violations: Vec::new(),
         }
     }
 
-    /// Records a frame from the program.
-    pub(super) fn sent(&mut self, socket: SocketId, frame: &ClientFrame) {
+    /// Records a frame from the program, and returns its position if it is a message of a fast batch.
+    pub(super) fn sent(&mut self, socket: SocketId, frame: &ClientFrame) -> Option<Position> {
         match frame {
             ClientFrame::Connect(_) => drop(self.connected.insert(socket)),
-            ClientFrame::Publish(publish) => self.published(socket, publish),
+            ClientFrame::Publish(publish) => return self.published(socket, publish),
             ClientFrame::Subscribe {
                 subject: filter,
                 subscription,
@@ -101,15 +110,26 @@ impl Traffic {
             }
             ClientFrame::Unsubscribe { .. } | ClientFrame::Ping | ClientFrame::Pong => {}
         }
+        None
     }
 
-    fn published(&mut self, socket: SocketId, publish: &Publish) {
+    fn published(&mut self, socket: SocketId, publish: &Publish) -> Option<Position> {
         let inbox = publish.reply.as_ref().map_or("", Token::as_str);
         let reply = match reply::parse(inbox) {
             Parsed::Fast(reply) => reply,
-            Parsed::NotFast => return self.published_without_batch(&publish.subject),
-            Parsed::BadPattern(_) => return self.malformed(socket, inbox, ErrorCode::BatchPattern),
-            Parsed::BadBatchId => return self.malformed(socket, inbox, ErrorCode::BatchId),
+            Parsed::NotFast => {
+                self.messages.record(None, publish);
+                self.published_without_batch(&publish.subject);
+                return None;
+            }
+            Parsed::BadPattern(_) => {
+                self.malformed(socket, inbox, ErrorCode::BatchPattern);
+                return None;
+            }
+            Parsed::BadBatchId => {
+                self.malformed(socket, inbox, ErrorCode::BatchId);
+                return None;
+            }
         };
         let known = self.by_id.get(reply.batch_id).copied();
         let index = known
@@ -119,11 +139,21 @@ impl Traffic {
                 self.open(socket, inbox, reply)
             });
         let bytes = u32::try_from(publish.payload.len()).unwrap_or(u32::MAX);
-        let events = self.batches[index].send(socket, reply, bytes, self.context.now());
+        let events = self.batches[index].send(socket, reply, bytes, self.context.mark().at);
         self.emit(events);
         if reply.operation != Operation::Ping {
-            self.batches[index].set_active(self.context.shared.log.mark());
+            self.batches[index].set_active(self.context.mark());
         }
+        if self.failed_unsent.remove(reply.batch_id) {
+            let mark = self.context.mark();
+            self.batches[index].time_out_unsent(mark);
+        }
+        if !reply.operation.stores() {
+            return None;
+        }
+        let position = Some((self.batches[index].number, reply.sequence.0));
+        self.messages.record(position, publish);
+        position
     }
 
     /// Records a frame with an invalid reply subject as a refused batch, whether or not the program reads the error.
@@ -133,9 +163,9 @@ impl Traffic {
         if !self.malformed.insert(prefix.to_owned()) {
             return;
         }
-        let (number, moment) = (self.context.open_batch(), self.moment());
+        let (number, moment) = (self.context.new_batch(None), self.moment());
         self.emit([Event::BatchStarted {
-            publisher: self.context.publisher,
+            publisher: self.context.publisher(),
             batch: number,
             flow: reply::FLOW_DEFAULT,
             outstanding_acks: self.outstanding_acks.into(),
@@ -149,7 +179,10 @@ impl Traffic {
             self.outstanding_acks,
             moment.mark,
         );
-        let refusal = batch.receive(ControlFrame::Refused(error.number()), self.context.now());
+        let refusal = batch.receive(
+            ControlFrame::Refused(error.number()),
+            self.context.mark().at,
+        );
         self.emit([refusal]);
         batch.leave(Evidence::Traffic, self.moment(), Outcome::Refused);
         self.active.insert(self.batches.len());
@@ -158,12 +191,10 @@ impl Traffic {
 
     /// A program may recover from a failed batch by sending its messages to the stream in another way.
     fn published_without_batch(&mut self, subject: &Token) {
-        let endpoint = self.context.shared.endpoint.borrow();
-        let is_same_stream = self
-            .batch_subject
-            .as_ref()
-            .is_some_and(|first| endpoint.is_same_stream(first.as_str(), subject.as_str()));
-        drop(endpoint);
+        let is_same_stream = self.batch_subject.as_ref().is_some_and(|first| {
+            self.context
+                .is_same_stream(first.as_str(), subject.as_str())
+        });
         if is_same_stream {
             let moment = self.moment();
             self.for_active(|batch| batch.continue_without(moment));
@@ -179,11 +210,11 @@ impl Traffic {
         let batches = &self.batches;
         self.active.retain(|&index| batches[index].is_open());
 
-        let (number, index) = (self.context.open_batch(), self.batches.len());
+        let number = self.context.new_batch(Some(reply.batch_id));
+        let index = self.batches.len();
         let outstanding_acks = self.outstanding_acks.max(ADR_OUTSTANDING_ACKS);
-        self.context.named(number, reply.batch_id);
         self.emit([Event::BatchStarted {
-            publisher: self.context.publisher,
+            publisher: self.context.publisher(),
             batch: number,
             flow: reply.flow,
             outstanding_acks: outstanding_acks.into(),
@@ -214,12 +245,21 @@ impl Traffic {
         let Some((index, frame)) = self.reply_in(message) else {
             return;
         };
-        let event = self.batches[index].receive(frame, self.context.now());
+        let event = self.batches[index].receive(frame, self.context.mark().at);
         self.emit([event]);
         if matches!(frame, ControlFrame::PubAck(_) | ControlFrame::Refused(_)) {
             let moment = self.moment();
             self.batches[index].leave(Evidence::Traffic, moment, self.uncommitted);
         }
+    }
+
+    /// The event that a frame would cause if it reached the program.
+    pub(super) fn reply_event(&self, frame: &ServerFrame) -> Option<Event> {
+        let ServerFrame::Message(message) = frame else {
+            return None;
+        };
+        let (index, frame) = self.reply_in(message)?;
+        Some(Event::seen(self.batches[index].number, frame))
     }
 
     fn reply_in(&self, message: &Message) -> Option<(usize, ControlFrame)> {
@@ -231,20 +271,25 @@ impl Traffic {
         self.batches[index].is_subscribed.then_some((index, frame))
     }
 
-    /// Records the result of a call. That of a batch which never reached a socket is ignored.
+    /// Records the result of a call. That of a batch which has not reached a socket is not judged.
     pub(super) fn returned(&mut self, result: &CallResult) {
         let index = match &result.batch {
             Some(id) => self.by_id.get(id).copied(),
             None => self.batches.len().checked_sub(1),
         };
-        let Some(index) = index else { return };
+        let Some(index) = index else {
+            if let Some(id) = result.batch.as_ref().filter(|_| result.has_failed) {
+                self.failed_unsent.insert(id.clone());
+            }
+            return;
+        };
         self.has_reported = true;
         let moment = self.moment();
         let batch = &mut self.batches[index];
         let (number, final_count) = (batch.number, batch.final_count());
         if let Some(unblocked) = batch.returned(result, moment) {
             self.emit([unblocked]);
-            self.batches[index].set_active(self.context.shared.log.mark());
+            self.batches[index].set_active(self.context.mark());
         }
         if result.is_commit && !result.has_failed {
             let message = match (result.count, final_count) {
@@ -261,11 +306,11 @@ impl Traffic {
     /// Records that every task of the program waits.
     pub(super) fn idle(&mut self) {
         for &index in &self.active {
-            let (batch, log) = (&mut self.batches[index], &self.context.shared.log);
+            let batch = &mut self.batches[index];
             if let Some(event) = batch.update_wait(self.outstanding_acks) {
-                log.push(self.context.now(), event);
+                self.context.emit(event);
                 if matches!(event, Event::Unblocked { .. }) {
-                    batch.set_active(log.mark());
+                    batch.set_active(self.context.mark());
                 }
             }
         }
@@ -301,6 +346,7 @@ impl Traffic {
     /// batch.
     pub(super) fn exited(&mut self, state: State) {
         let (moment, idle) = (self.moment(), self.uncommitted);
+        self.exit = Some((moment.mark.at, state == State::Finished));
         self.for_active(|batch| batch.leave(Evidence::Exit, moment, idle));
         let is_explained = |why: &str| {
             let timeout = if mentions_timeout(why) {
@@ -336,7 +382,7 @@ impl Traffic {
     }
 
     fn finish(&self) {
-        let publisher = self.context.publisher;
+        let publisher = self.context.publisher();
         self.emit([Event::PublisherDone { publisher }]);
     }
 
@@ -360,14 +406,50 @@ impl Traffic {
         self.has_reported && self.batches.iter().all(Batch::is_outcome_known)
     }
 
-    /// Removes the violations that the reported calls do not support, and adds those that only they reveal.
-    pub(super) fn review(&self, findings: &mut Findings) {
+    /// The messages that the program has sent.
+    pub(super) const fn messages(&self) -> &Messages {
+        &self.messages
+    }
+
+    /// Whose calls drove each batch.
+    pub(super) fn origins(&self) -> impl Iterator<Item = (BatchNumber, Origin)> + '_ {
+        self.batches.iter().map(|batch| {
+            // A program that reports other batches does not use the same client for this one.
+            let origin = match &batch.origin {
+                Origin::Unreported if self.has_reported => Origin::Application,
+                origin => origin.clone(),
+            };
+            (batch.number, origin)
+        })
+    }
+
+    /// Removes the violations that the reported calls do not support, and adds those that only the calls or the
+    /// messages themselves reveal.
+    pub(super) fn review(&self, contents: &Contents, findings: &mut Findings) {
         findings.violations.retain(|found| {
             let mut own = self.batches.iter();
             own.find(|batch| Some(batch.number) == found.batch)
                 .is_none_or(|batch| batch.confirms(found.cause))
         });
         findings.violations.extend(self.violations.iter().cloned());
+
+        let failed: Vec<_> = self.batches.iter().filter_map(Batch::failure).collect();
+        let (at, has_succeeded) = self.exit.unwrap_or((self.context.mark().at, false));
+        let mut mistakes = self.messages.mistakes(&failed, contents, has_succeeded);
+        mistakes.sort_by_key(|mistake| mistake.cause);
+        mistakes.dedup_by_key(|mistake| mistake.cause);
+        let (judge, clause) = CALL_RESULTS;
+        for mistake in mistakes {
+            findings.violations.push(Violation {
+                judge,
+                clause,
+                cause: mistake.cause,
+                at,
+                publisher: Some(self.context.publisher()),
+                batch: Some(mistake.batch),
+                message: mistake.message,
+            });
+        }
     }
 
     fn report(&mut self, cause: &'static str, batch: Option<BatchNumber>, message: String) {
@@ -377,8 +459,8 @@ impl Traffic {
                 judge,
                 clause,
                 cause,
-                at: self.context.now(),
-                publisher: Some(self.context.publisher),
+                at: self.context.mark().at,
+                publisher: Some(self.context.publisher()),
                 batch,
                 message,
             });
@@ -387,8 +469,8 @@ impl Traffic {
 
     fn moment(&self) -> Moment {
         Moment {
-            mark: self.context.shared.log.mark(),
-            is_at_rest: !self.connected.is_empty() && self.context.is_link_quiet(),
+            mark: self.context.mark(),
+            is_at_rest: !self.connected.is_empty() && self.context.is_quiet(),
         }
     }
 
@@ -400,7 +482,7 @@ impl Traffic {
 
     fn emit(&self, events: impl IntoIterator<Item = Event>) {
         for event in events {
-            self.context.shared.log.push(self.context.now(), event);
+            self.context.emit(event);
         }
     }
 }
