@@ -2,6 +2,7 @@
 //!
 //! Arguments select clients (`javascript`, `python`, `natsio`, `go`) and parts (`replay`, `speed`, `hunt`).
 
+#[expect(dead_code, reason = "only the tests run the importers")]
 #[path = "../tests/clients/packages.rs"]
 mod packages;
 #[path = "../tests/common/replays.rs"]

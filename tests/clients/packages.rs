@@ -5,9 +5,41 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 /// The folder of `examples/javascript`, or `None` without Node.js and npm.
-pub(crate) static JAVASCRIPT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+pub(crate) static JAVASCRIPT: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| npm_install("javascript", &["package.json", "publish.mjs", "upload.mjs"]));
+
+/// The folder of the TypeScript importer, or `None` without Node.js and npm.
+pub(crate) static TYPESCRIPT_IMPORTER: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| npm_install("importers/typescript", &["package.json", "importer.ts"]));
+
+/// The command of `examples/python`, or `None` without Python 3.13.
+pub(crate) static PYTHON: LazyLock<Option<String>> = LazyLock::new(|| {
+    let (python, folder) = pip_install("python", "publish.py")?;
+    Some(format!("'{python}' '{}/publish.py'", folder.display()))
+});
+
+/// The interpreter and the folder of the Python importer, or `None` without Python 3.13.
+pub(crate) static PYTHON_IMPORTER: LazyLock<Option<(String, PathBuf)>> =
+    LazyLock::new(|| pip_install("importers/python", "importer.py"));
+
+/// The command of `examples/go`, or `None` without Go.
+pub(crate) static GO: LazyLock<Option<String>> = LazyLock::new(|| {
+    output(Command::new("go").arg("version"))?;
+    let binary = copy("go", &[]).join("publish");
+    Some(build_go(&example("go").join("main.go"), &binary))
+});
+
+/// Builds one file with the modules of `examples/go`, and returns its command.
+pub(crate) fn build_go(source: &Path, binary: &Path) -> String {
+    let mut build = Command::new("go");
+    build.args(["build", "-buildvcs=false", "-o"]);
+    install(build.arg(binary).arg(source), &example("go"));
+    format!("'{}'", binary.display())
+}
+
+fn npm_install(name: &str, files: &[&str]) -> Option<PathBuf> {
     output(Command::new("npm").arg("--version"))?;
-    let folder = copy("javascript", &["package.json", "publish.mjs", "upload.mjs"]);
+    let folder = copy(name, files);
     let options = [
         "--no-package-lock",
         "--prefer-offline",
@@ -16,31 +48,20 @@ pub(crate) static JAVASCRIPT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
     ];
     install(Command::new("npm").arg("install").args(options), &folder);
     Some(folder)
-});
+}
 
-/// The command of `examples/python`, or `None` without Python 3.13.
-pub(crate) static PYTHON: LazyLock<Option<String>> = LazyLock::new(|| {
+fn pip_install(name: &str, script: &str) -> Option<(String, PathBuf)> {
     // The variable selects the version if pyenv provides it.
     let mut python = Command::new("python3.13");
     python.env("PYENV_VERSION", "3.13");
     let python = output(python.args(["-c", "import sys; print(sys.executable)"]))?;
     // A script's own folder is on the module path.
-    let folder = copy("python", &["requirements.txt", "publish.py"]);
+    let folder = copy(name, &["requirements.txt", script]);
     let options =
         "-m pip install --disable-pip-version-check --upgrade --target . -r requirements.txt";
     install(Command::new(&python).args(options.split(' ')), &folder);
-    Some(format!("'{python}' '{}/publish.py'", folder.display()))
-});
-
-/// The command of `examples/go`, or `None` without Go.
-pub(crate) static GO: LazyLock<Option<String>> = LazyLock::new(|| {
-    output(Command::new("go").arg("version"))?;
-    let binary = copy("go", &[]).join("publish");
-    let mut build = Command::new("go");
-    build.args(["build", "-buildvcs=false", "-o"]).arg(&binary);
-    install(&mut build, &example("go"));
-    Some(format!("'{}'", binary.display()))
-});
+    Some((python, folder))
+}
 
 /// The command that runs a script of `examples/javascript`.
 pub(crate) fn node(script: &str) -> Option<String> {
