@@ -19,7 +19,7 @@ use super::known_bugs::Release;
 use super::program::{DryRun, may_time_out};
 use super::{generate, reproduce, simplify};
 use crate::confirmation::{self, Confirmation};
-use crate::run::{RealServer, ShellCommand};
+use crate::run::{Launcher, RealServer, ShellCommand};
 use crate::{Cancel, Error, Publisher};
 use tidegate_report::Warning;
 use tidegate_scenario::Spec;
@@ -225,7 +225,7 @@ impl NatsSpace {
             (None, Some(program)) => check_program(resolved, program),
             (None, None) => check(resolved, self.publisher.as_ref()),
         }?;
-        let origins = launcher.map(|it| it.into_origins()).unwrap_or_default();
+        let origins = launcher.map(Launcher::into_origins).unwrap_or_default();
         let mut labels = BTreeMap::new();
         let mut problems = problems(findings, coverage, |cause, batch| {
             let (command, origin) = (command?, origins.get(&batch?)?);

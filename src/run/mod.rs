@@ -19,7 +19,7 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use options::RunOptions;
 pub(crate) use program::live::{check_live_program, without_model_settings};
-pub(crate) use program::{ORBIT, RedactedCommand, ShellCommand, environment, signal_of};
+pub(crate) use program::{Launcher, ORBIT, RedactedCommand, ShellCommand, environment, signal_of};
 pub(crate) use real_server::RealServer;
 
 use tidegate_report::{RunReport, RunResult};

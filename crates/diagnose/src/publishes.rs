@@ -247,7 +247,7 @@ impl Publishes {
                 }
             }
             Answer::Unreadable if is_known || !pending.is_delivered => {
-                self.summary.totals.unreadable += 1
+                self.summary.totals.unreadable += 1;
             }
             Answer::Unreadable | Answer::Error { .. } | Answer::Other => {}
         }

@@ -281,7 +281,7 @@ pub(super) fn hunt(arguments: &HuntArguments) -> Result<(), Failure> {
             scenario: Box::new(scenario.portable()?),
             synthetic: arguments.synthetic,
         },
-        baseline::subject(
+        &baseline::subject(
             name,
             &serde_json::json!([scenario.document()?, arguments.synthetic]),
             command.as_ref(),
@@ -322,7 +322,7 @@ impl ProtocolCommand for HuntArguments {
         run(
             &space,
             &for_workers,
-            baseline::subject(scenario.file(), &serde_json::json!(scenario.settings), None),
+            &baseline::subject(scenario.file(), &serde_json::json!(scenario.settings), None),
             &Arc::default(),
             None,
             self,
@@ -335,7 +335,7 @@ impl ProtocolCommand for HuntArguments {
 pub(super) fn run<S: Space>(
     space: &S,
     for_workers: &SearchSpace,
-    subject: Subject,
+    subject: &Subject,
     refusal: &Arc<OnceLock<String>>,
     command: Option<&ShellCommand>,
     arguments: &HuntArguments,
@@ -345,7 +345,7 @@ pub(super) fn run<S: Space>(
     arguments.ci.check(&inputs)?;
     let earlier = arguments.baseline.as_deref();
     let earlier = earlier
-        .map(|path| baseline::read(path, &subject))
+        .map(|path| baseline::read(path, subject))
         .transpose()?;
     let mut confirming = arguments.confirm.servers()?;
     let interrupt = Interrupt::catch()?;

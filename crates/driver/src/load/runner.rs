@@ -260,7 +260,7 @@ impl<'w, W: World> Runner<'w, W> {
             ClientCode::JetStream { in_flight } => {
                 let timeout = self.settings.publisher.ack_timeout;
                 let planned = self.plan.plain_settings();
-                let mut plain = planned.unwrap_or(plain::Settings::new(in_flight, timeout));
+                let mut plain = planned.unwrap_or_else(|| plain::Settings::new(in_flight, timeout));
                 // The caller's transport and settings take precedence over the scenario.
                 (plain.in_flight, plain.ack_timeout) = (in_flight, timeout);
                 let client = JetStreamClient::with_settings(jetstream, &self.settings, plain, &tap);

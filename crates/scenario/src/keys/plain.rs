@@ -62,7 +62,7 @@ impl Config {
             settings.waits_for_whole_window = true;
         } else {
             let stated = group.stall_wait.map(|wait| wait.0);
-            let stall_wait = stated.or(follows_nats_go.then_some(STALL_WAIT));
+            let stall_wait = stated.or_else(|| follows_nats_go.then_some(STALL_WAIT));
             settings.stall_wait = stall_wait.filter(|wait| *wait > Time::ZERO);
         }
         Some(settings)

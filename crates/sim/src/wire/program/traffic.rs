@@ -434,7 +434,7 @@ impl Traffic {
         findings.violations.extend(self.violations.iter().cloned());
 
         let failed: Vec<_> = self.batches.iter().filter_map(Batch::failure).collect();
-        let (at, has_succeeded) = self.exit.unwrap_or((self.context.mark().at, false));
+        let (at, has_succeeded) = self.exit.unwrap_or_else(|| (self.context.mark().at, false));
         let mut mistakes = self.messages.mistakes(&failed, contents, has_succeeded);
         mistakes.sort_by_key(|mistake| mistake.cause);
         mistakes.dedup_by_key(|mistake| mistake.cause);
