@@ -232,15 +232,24 @@ mod tests {
             .collect()
     }
 
+    /// Every second part between single quotes is one word.
+    fn shell_words(line: &str) -> impl Iterator<Item = &str> {
+        line.split('\'').enumerate().flat_map(|(index, part)| {
+            if index % 2 == 1 {
+                vec![part]
+            } else {
+                part.split_whitespace().collect()
+            }
+        })
+    }
+
     #[test]
     fn every_help_example_parses_and_needs_no_checkout() {
         let mut examples = examples(&Arguments::command());
         assert!(examples.len() > 20);
         examples.retain(|line| {
-            let words = line
-                .split_whitespace()
-                .take_while(|word| ![">", "|", "#"].contains(word));
-            Arguments::try_parse_from(words.map(|word| word.trim_matches('\''))).is_err()
+            let words = shell_words(line).take_while(|word| ![">", "|", "#"].contains(word));
+            Arguments::try_parse_from(words).is_err()
                 || [" sims/", " workloads/", " tests/"]
                     .iter()
                     .any(|folder| line.contains(folder))
