@@ -150,7 +150,7 @@ pub(crate) const ALL: &[Impact] = &[
         effects: Effects::acked(
             "The publish fails with error 10054 or 10097. Above max_payload, the server closes the connection instead.",
             REJECTED_IN_BATCH,
-            "The message is lost. The publisher is told only if it exceeded max_payload.",
+            "The message is lost. The publisher gets an error only if it exceeded max_payload.",
         ),
         advice: "Send smaller messages, or raise the server's max_payload or the stream's max_msg_size.",
     },
@@ -162,7 +162,7 @@ pub(crate) const ALL: &[Impact] = &[
         effects: Effects::acked(
             "The publish times out. Only the connection's error handler gets the reason.",
             "The batch gets no ack. Only the connection's error handler gets the reason.",
-            "A denied message is lost. Only the connection's error handler is told.",
+            "A denied message is lost. Only the connection's error handler reports it.",
         ),
         advice: "The quoted line names the subject. Allow the user to publish to it, and to subscribe to its inbox, which is _INBOX.> by default.",
     },
