@@ -7,8 +7,8 @@ use super::schema::{Node, are_described, word_table};
 /// A section that has this many fields in common with an earlier one refers to it, instead of repeating them.
 const MIN_SHARED_FIELDS: usize = 5;
 const TOP_LEVEL: &str = "Top level";
-/// A result stores its scenario in these objects, whose keys have a page of their own.
-const SCENARIO_OBJECTS: [&str; 2] = ["Settings", "Extensions"];
+/// A result stores its scenario in these fields. Its keys have a page of their own.
+const SCENARIO_FIELDS: [&str; 2] = ["config", "extensions"];
 
 pub(super) fn page(output: &Output) -> String {
     let mut page = Page::new(&format!("JSON of {}", output.source));
@@ -36,17 +36,23 @@ fn sections(root: Node<'_>) -> Vec<(&str, Node<'_>)> {
     let mut sections = vec![(TOP_LEVEL, root)];
     let mut next = 0;
     while let Some((_, node)) = sections.get(next).copied() {
-        let nested = node.properties().map(|(_, field)| field).chain([node]);
+        let fields = node.properties();
+        let described_here = fields.filter(|(name, field)| !holds_scenario(name, *field));
+        let nested = described_here.map(|(_, field)| field).chain([node]);
         for (name, definition) in nested.flat_map(Node::definitions) {
             let is_known = sections.iter().any(|(known, _)| *known == name);
             let is_listed_inline = definition.words().is_some_and(|it| !are_described(&it));
-            if !is_known && !is_listed_inline && !SCENARIO_OBJECTS.contains(&name) {
+            if !is_known && !is_listed_inline {
                 sections.push((name, definition));
             }
         }
         next += 1;
     }
     sections
+}
+
+fn holds_scenario(name: &str, field: Node<'_>) -> bool {
+    SCENARIO_FIELDS.contains(&name) && field.target().is_some()
 }
 
 fn object(page: &mut Page, name: &str, node: Node<'_>, earlier: &[(&str, Node<'_>)]) {
@@ -71,9 +77,14 @@ fn object(page: &mut Page, name: &str, node: Node<'_>, earlier: &[(&str, Node<'_
         } else {
             ", optional"
         };
+        let kind = if holds_scenario(field, schema) {
+            "[scenario keys](../scenario.md)".to_owned()
+        } else {
+            type_name(schema)
+        };
         vec![
             format!("`{field}`"),
-            format!("{}{optional}", type_name(schema)),
+            format!("{kind}{optional}"),
             description.unwrap_or_else(|| panic!("{name}.{field} needs a doc comment")),
         ]
     });
@@ -91,9 +102,7 @@ fn type_name(node: Node<'_>) -> String {
         return code_list(words.iter().map(|word| word.text.as_str()));
     }
     if let Some((name, target)) = node.target() {
-        return if SCENARIO_OBJECTS.contains(&name) {
-            "[scenario keys](../scenario.md)".to_owned()
-        } else if target.has_properties() || target.words().is_some() {
+        return if target.has_properties() || target.words().is_some() {
             link(name, name)
         } else {
             type_name(target)
