@@ -48,7 +48,9 @@ const OUTLIER: f64 = 0.25;
 const DIFFERENCES: [f64; 3] = [0.35, -0.35, 0.35];
 /// The share of each step that is taken after a linearisation, and then at the end.
 const GAINS: [f64; 3] = [1.0; 3];
-const FINAL_GAINS: [f64; 10] = [1.0, 0.8, 0.6, 0.5, 0.4, 0.3, 0.25, 0.2, 0.15, 0.12];
+const FINAL_GAINS: [f64; 14] = [
+    1.0, 1.0, 1.0, 0.8, 0.6, 0.5, 0.4, 0.3, 0.25, 0.2, 0.16, 0.14, 0.12, 0.1,
+];
 /// The alternatives come in pairs that start at opposite displacements, a factor of three apart.
 const ALTERNATIVES: usize = 6;
 const DISPLACEMENT: f64 = 0.55;
@@ -113,7 +115,11 @@ pub(super) fn fit(
         jacobian = latest;
         problem.descend(&mut offsets, &jacobian, &GAINS)?;
     }
+    // Short runs are noisier, and their percentiles differ, so the last steps simulate exactly what was measured.
+    let measured = scenarios(problem.evaluator.scenario, measurements, |_| false)?;
+    let shortened = std::mem::replace(&mut problem.scenarios, measured);
     problem.descend(&mut offsets, &jacobian, &FINAL_GAINS)?;
+    problem.scenarios = shortened;
     let uncertainty = problem.uncertainty(&offsets, &jacobian)?;
     Ok(problem.conclude(&offsets, uncertainty))
 }
@@ -146,25 +152,32 @@ pub(super) fn calibrated(base: &Spec, entries: &[Entry]) -> Result<Spec, StudyEr
     Ok(scenario)
 }
 
+/// The scenario of each measured case, at the length of its live runs or half of it.
+fn scenarios(
+    base: &Spec,
+    measurements: &Measurements,
+    is_halved: impl Fn(&Observation) -> bool,
+) -> Result<Vec<Spec>, StudyError> {
+    let scenario = |one: &Observation| {
+        let mut length = measurements.length();
+        if is_halved(one) {
+            length = Time::from_nanos(length.as_nanos() / 2);
+        }
+        Ok(one.case.scenario(base, measurements.warm_up.0, length)?)
+    };
+    measurements.observations.iter().map(scenario).collect()
+}
+
 impl<'p, 'l> Problem<'p, 'l> {
     fn new(
         evaluator: &'p mut Evaluator<'l>,
         measurements: &'p Measurements,
     ) -> Result<Self, StudyError> {
         let (parameters, observations) = (Parameter::all(measurements), &measurements.observations);
-        let scenarios = observations.iter().map(|one| {
-            let half = Time::from_nanos(measurements.length().as_nanos() / 2);
-            let is_enough = half.as_nanos() as f64 >= MIN_ROUND_TRIPS * one.median().p50_ns;
-            let length = if is_enough {
-                half
-            } else {
-                measurements.length()
-            };
-            one.case
-                .scenario(evaluator.scenario, measurements.warm_up.0, length)
-        });
+        let half_ns = measurements.length().as_nanos() as f64 / 2.0;
+        let is_half_enough = |one: &Observation| half_ns >= MIN_ROUND_TRIPS * one.median().p50_ns;
         Ok(Self {
-            scenarios: scenarios.collect::<Result<_, _>>()?,
+            scenarios: scenarios(evaluator.scenario, measurements, is_half_enough)?,
             start: parameters
                 .iter()
                 .map(|one| one.start(&evaluator.scenario.config, measurements))
@@ -251,7 +264,8 @@ impl<'p, 'l> Problem<'p, 'l> {
             .iter()
             .zip(offsets)
             .map(|(start, offset)| start * offset.exp());
-        let mut entries = deployment(self.measurements, self.cores);
+        let prior = &self.evaluator.scenario.config;
+        let mut entries = deployment(prior, self.measurements, self.cores);
         entries.extend(
             self.parameters
                 .iter()

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Span};
-use tidegate_scenario::{
-    Calibration, Config, DiskSettings, Measured, NetworkSettings, Spec, Uncertainty,
-};
+use tidegate_scenario::{Calibration, Config, Measured, Spec, Uncertainty};
 
 use super::design::{Case, Variant};
 use super::measure::{GENERATOR_CPU, Measurements};
@@ -231,17 +229,18 @@ pub(super) fn contention(rate: f64) -> Entry {
 }
 
 /// The keys that are observed rather than fitted.
-pub(super) fn deployment(measurements: &Measurements, cores: u16) -> Vec<Entry> {
+pub(super) fn deployment(prior: &Config, measurements: &Measurements, cores: u16) -> Vec<Entry> {
     let entry = Entry::new;
     let rates = measurements
         .observations
         .iter()
         .map(|one| one.median().throughput_per_second * one.case.payload.0 as f64);
-    // Disk and network were at least this fast. Any limit that they imposed is part of the costs per KiB.
+    // Disk and network were at least this fast. Any limit that they imposed is part of the costs per KiB, so assuming
+    // slower ones than the starting calibration does would only add a delay that nothing measured.
     let bytes = ((4.0 * rates.fold(0.0, f64::max) / 1e9).ceil() as u64).min(100) * 1_000_000_000;
-    let bandwidth = json!(BitRate(
-        NetworkSettings::default().bandwidth.0.max(8 * bytes)
-    ));
+    let disk = prior.disk.clone().unwrap_or_default();
+    let network = prior.network.clone().unwrap_or_default();
+    let bandwidth = json!(BitRate(network.bandwidth.0.max(8 * bytes)));
     let shared = measurements.hosts.shared;
     let mut entries = vec![
         entry("cpu.cores", json!(cores), "per host"),
@@ -262,7 +261,7 @@ pub(super) fn deployment(measurements: &Measurements, cores: u16) -> Vec<Entry> 
         ),
         entry(
             "disk.bytes_per_second",
-            json!(Bytes(bytes).max(DiskSettings::default().bytes_per_second)),
+            json!(Bytes(bytes).max(disk.bytes_per_second)),
             "assumed",
         ),
         entry("network.bandwidth", bandwidth.clone(), "assumed"),
