@@ -6,7 +6,7 @@ use tidegate_scenario::{Config, Lane, Substrate};
 
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(super) struct LaneArguments {
-    /// Simulation lane [default: event, or wire if the scenario uses a client other than core]
+    /// Simulation lane [default: event, or wire for real client code, atomic batches and core NATS]
     #[arg(long, value_enum)]
     lane: Option<LaneName>,
     /// Network simulator for the wire lane [default: event]

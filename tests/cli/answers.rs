@@ -258,9 +258,9 @@ fn tuned_setting_keeps_its_margin() {
     }
     let first_lines = summary.lines().take(7).collect::<String>();
     for part in [
-        "Holds up to",
+        "It holds up to",
         "or a round trip of",
-        "msg/s at peak",
+        "Trade-off: the peak throughput falls from",
         "acks per message",
     ] {
         assert!(first_lines.contains(part), "{summary}");
@@ -319,7 +319,8 @@ fn tune_names_the_client_bug() {
         summary.contains("The client bug failure-for-committed-batch rules out"),
         "{summary}"
     );
-    assert!(summary.contains("Price (and that of 10/2)"), "{summary}");
+    let current = "the current setting (flow = 10, outstanding_acks = 2)";
+    assert!(summary.contains(current), "{summary}");
 }
 
 #[test]

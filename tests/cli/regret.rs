@@ -71,7 +71,7 @@ fn report_names_the_defaults_and_the_deciding_workloads() {
         .expect(0);
     for expected in [
         "Use flow = ",
-        "100/2 (most clients) carries every workload; p95 regret ",
+        "100/2 (most clients) carries every workload, with a p95 regret of ",
         "10/2 (JavaScript)",
         "500/1 (nats bench)",
         "sensor.toml",

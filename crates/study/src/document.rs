@@ -11,8 +11,9 @@ use tidegate_report::{Column, World};
 
 use crate::header::Header;
 
-const MODEL_CAVEAT: &str = " Limits set by windows and round trips carry over to your hardware; for CPU- or \
-    disk-bound figures, run `tidegate calibrate` and add --calibration.";
+/// `docs/accuracy.md` has the measurements behind this factor.
+const MODEL_CAVEAT: &str = " On other hardware, figures that depend on CPUs or disks are typically off by a factor of two; \
+    `tidegate calibrate` measures yours.";
 
 /// A finished or interrupted study.
 pub trait Study {
@@ -131,10 +132,16 @@ impl Document {
         for table in &self.appendix {
             document.push_detail(table.clone().folded());
         }
-        document.push_section(
-            "Method",
-            self.notes().into_iter().map(Line::note).collect::<Vec<_>>(),
-        );
+        let (method, caveats): (Vec<String>, Vec<String>) = self
+            .notes()
+            .into_iter()
+            .partition(|note| self.header.method.contains(note));
+        let lines = |notes: Vec<String>| notes.into_iter().map(Line::note).collect::<Vec<_>>();
+        document.push_section("Notes", lines(caveats));
+        if !method.is_empty() {
+            document.push_detail(Block::Heading("Method".to_owned()));
+            document.push_detail(lines(method));
+        }
         let mut replay = vec![Line::replay(&self.header.replay)];
         replay.extend(tidegate_scenario::replay_note(&self.header.replay).map(Line::note));
         document.push_detail(replay);
@@ -212,8 +219,16 @@ pub(crate) fn or_dash(value: Option<f64>, unit: fn(f64) -> String) -> String {
 pub(crate) fn change(fraction: f64) -> String {
     match fraction * 100.0 {
         percent if percent.abs() <= 0.5 => "unchanged".to_owned(),
-        percent if percent < -99.0 => format!("{percent:.2} %"),
+        percent if -100.0 < percent && percent < -99.0 => format!("{percent:.2} %"),
         percent => format!("{percent:+.0} %"),
+    }
+}
+
+/// `a`, `a, and b`, or `a, b, and c`.
+pub(crate) fn enumerate(clauses: &[String]) -> String {
+    match clauses {
+        [first @ .., last] if !first.is_empty() => format!("{}, and {last}", first.join(", ")),
+        _ => clauses.concat(),
     }
 }
 

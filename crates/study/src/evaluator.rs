@@ -167,7 +167,7 @@ impl<'a> Evaluator<'a> {
         let cluster = first.config.cluster.as_ref().filter(|_| !self.is_live());
         if cluster.is_some_and(|cluster| cluster.page_cache_full == Some(true)) {
             let note = "Runs start with a full page cache, so that the disks limit them as they would in the long run.";
-            self.header.notes.push(note.to_owned());
+            self.header.note_method(note.to_owned());
         }
     }
 

@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use tidegate_core::machine::Time;
 use tidegate_report::World;
-use tidegate_scenario::{Calibration, Slo, Spec};
+use tidegate_report::text::duration;
+use tidegate_scenario::{Calibration, Config, Slo, Spec};
 
 use crate::journal::Journal;
 use crate::workload;
@@ -48,6 +50,9 @@ pub(crate) struct Header {
     pub(crate) partial: bool,
     /// The method and its caveats.
     pub(crate) notes: Vec<String>,
+    /// Those of the notes that only describe the routine method. The summary leaves them to the page.
+    #[serde(skip)]
+    pub(crate) method: Vec<String>,
     /// The protocol, unless it is NATS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) protocol: Option<String>,
@@ -76,9 +81,35 @@ impl Header {
             partial: false,
             protocol: None,
             notes: Vec::new(),
+            method: Vec::new(),
             calibration: calibration.map(Calibration::describe),
             is_calibrated: calibration.is_some_and(|calibration| !calibration.is_reference()),
             journal: None,
+        }
+    }
+
+    /// Adds a note on the routine method.
+    pub(crate) fn note_method(&mut self, note: String) {
+        self.method.push(note.clone());
+        self.notes.push(note);
+    }
+
+    /// Says how long each run lasts. Without a warm-up, that is a caveat.
+    pub(crate) fn note_run_length(&mut self, config: &Config) {
+        let Some(length) = workload::length(config) else {
+            return;
+        };
+        let start = format!("Each run lasts up to {}", duration(length.as_nanos()));
+        let end = "--duration changes the length.";
+        match config.warm_up.known() {
+            Some(Time::ZERO) => self.notes.push(format!(
+                "{start}, and its slow start is measured unless you add --set warm_up=TIME; {end}"
+            )),
+            Some(warm_up) => self.note_method(format!(
+                "{start}, including {} of warm-up; {end}",
+                duration(warm_up.as_nanos())
+            )),
+            None => self.note_method(format!("{start}; {end}")),
         }
     }
 
@@ -114,6 +145,7 @@ impl Header {
             runs: 0,
             partial: false,
             notes: Vec::new(),
+            method: Vec::new(),
             calibration: None,
             is_calibrated: false,
             protocol: Some(protocol.to_owned()),

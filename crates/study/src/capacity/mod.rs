@@ -173,7 +173,7 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
         let timed = run_length.timed(base);
         findings.duration_ns = workload::length(&timed.config).map(Time::as_nanos);
         findings.warm_up_ns = timed.config.warm_up.known().map(Time::as_nanos);
-        evaluator.header.notes.extend(method(&timed, repeats));
+        add_notes(&mut evaluator.header, &timed, repeats);
         let unmeasured = outages.as_ref().err();
         evaluator
             .header
@@ -306,7 +306,7 @@ fn variants(evaluator: &Evaluator<'_>, vary: &Vary) -> Result<Vec<Spec>, StudyEr
         .collect()
 }
 
-fn method(scenario: &Spec, repeats: usize) -> impl Iterator<Item = String> {
+fn add_notes(header: &mut Header, scenario: &Spec, repeats: usize) {
     let arrivals = match workload::total_rate(&scenario.config) {
         Some(_) => {
             "Rates are totals over all publishers, with the workload's own arrival pattern (evenly spaced for --rate)."
@@ -325,19 +325,18 @@ fn method(scenario: &Spec, repeats: usize) -> impl Iterator<Item = String> {
     } else {
         String::new()
     };
-    let checks = format!(
+    header.notes.push(arrivals.to_owned());
+    header.note_method(format!(
         "A capacity comes from {searches}, and is lowered until it holds on fresh seeds{long_run}."
-    );
-    let cluster = scenario.config.cluster.as_ref();
-    let placement = cluster.filter(|cluster| cluster.node_count() > scenario.config.stream.replicas).map(|_| {
-        "Placement depends on the seed, as it does on chance in nats-server. The capacity is that of the worst placement \
-         tried, so more nodes may not raise it, and the utilisation is that of one placement."
-            .to_owned()
-    });
-    [arrivals.to_owned(), checks]
-        .into_iter()
-        .chain(placement)
-        .chain(workload::describe_length(&scenario.config))
+    ));
+    let config = &scenario.config;
+    let cluster = config.cluster.as_ref();
+    if cluster.is_some_and(|cluster| cluster.node_count() > config.stream.replicas) {
+        let note = "Placement depends on the seed, as it does on chance in nats-server. The capacity is that of the worst \
+                    placement tried, so more nodes may not raise it, and the utilisation is that of one placement.";
+        header.notes.push(note.to_owned());
+    }
+    header.note_run_length(config);
 }
 
 impl Findings {

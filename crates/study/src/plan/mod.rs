@@ -233,7 +233,8 @@ pub fn run(evaluator: &mut Evaluator<'_>, request: &Request) -> Result<Plan, Stu
         file: Some(path(files::SCENARIO)),
         ..Design::of(&problem, best, is_confirmed)
     });
-    evaluator.header.notes = report::notes(&problem, best, request, evaluator.scenario);
+    let original = evaluator.scenario;
+    report::replace_notes(&mut evaluator.header, &problem, best, request, original);
     if let Some(best) = best {
         // The scenario of a memory stream leaves out the node's disk.
         let mut config = best.scenario.config.clone();

@@ -182,8 +182,7 @@ impl Regrets {
         if regrets.header.partial {
             return regrets;
         }
-        let notes = method(matrix, rank, grid.resolution);
-        regrets.header.notes.extend(notes);
+        add_notes(&mut regrets.header, matrix, rank, grid.resolution);
 
         let scores = Scores::of(matrix);
         let choice = |candidate| Choice::of(matrix, &scores, candidate);
@@ -208,39 +207,45 @@ impl Regrets {
     }
 }
 
-fn method(matrix: &Matrix, rank: Rank, resolution: f64) -> Vec<String> {
-    let mut notes = vec![
-        "Regret is how many times worse than the best client setting for the same workload: in throughput for a \
-         closed loop, otherwise in response time p99. A workload is not carried if any run falls behind, fails or \
-         misses its SLO."
-            .to_owned(),
-        format!(
-            "Ranked by the workloads not carried, then by {}. Seeds for the leading candidates, the baselines and \
-             each workload's best setting: {}; for the others: 1. Flows are resolved to a factor of {resolution}; a setting that fails more workloads than the best is not tried on all.",
-            rank.label(),
-            matrix.repeats
-        ),
-    ];
-    notes.push(match (matrix.policies.is_empty(), search::current(matrix)) {
-        (true, _) => "One outstanding ack is never recommended, because it stalls some clients. Ack timeouts and \
-                      ping intervals are not tuned."
-            .to_owned(),
-        (false, current) => format!(
-            "Clients use {}. Regret below 1 beats every client setting on nats-server. Policies exist only in the \
-             simulator. Throughput, p99 and CPU per message are median changes; fairness is the lowest, lost is per \
-             leader change, and API p99 is the highest. A workload that the best policy seems to make worse is judged on {} seeds.",
-            current.map_or_else(|| "each workload's setting".to_owned(), |it| matrix.name(it)),
+fn add_notes(header: &mut Header, matrix: &Matrix, rank: Rank, resolution: f64) {
+    let definitions = "Regret is how many times worse a setting is than the best one for the same workload: in throughput \
+                       for a closed loop, otherwise in response time p99. A workload is not carried if any run falls \
+                       behind, fails or misses its SLO.";
+    header.note_method(definitions.to_owned());
+    header.note_method(format!(
+        "Candidates are ranked by the workloads not carried, then by {}. The leading candidates, the baselines and each \
+         workload's best setting run with {} seeds, and the others with one. Flows are resolved to a factor of \
+         {resolution}. A setting that fails more workloads than the best is not tried on all.",
+        rank.label(),
+        matrix.repeats
+    ));
+    if matrix.policies.is_empty() {
+        let scope = "One outstanding ack is never recommended, because it stalls some clients. Ack timeouts and ping \
+                     intervals are not tuned.";
+        header.note_method(scope.to_owned());
+    } else {
+        let clients = search::current(matrix).map_or_else(
+            || "each workload's setting".to_owned(),
+            |it| matrix.name(it),
+        );
+        header.notes.push(format!(
+            "Clients use {clients}. A regret below 1 beats every client setting on nats-server. Policies exist only in \
+             the simulator."
+        ));
+        header.note_method(format!(
+            "Throughput, p99 and CPU per message are median changes; fairness is the lowest, lost is per leader change, \
+             and API p99 is the highest. A workload that the best policy seems to make worse is judged on {} seeds.",
             search::RECHECK * matrix.repeats
-        ),
-    });
-    let is_written = |one: &Workload| {
+        ));
+    }
+    let lacks_warm_up = |one: &Workload| {
         one.group.is_none() && one.scenario.config.warm_up.known() == Some(Time::ZERO)
     };
-    if matrix.workloads.iter().any(is_written) {
-        notes.push("Some workloads have no warm-up, so their regret includes the start of the batches. For long-lived \
-         publishers, add --duration 10s --set warm_up=3s.".to_owned());
+    if matrix.workloads.iter().any(lacks_warm_up) {
+        let note = "Some workloads have no warm-up, so their regret includes the start of the batches. For long-lived \
+                    publishers, add --duration 10s --set warm_up=3s.";
+        header.notes.push(note.to_owned());
     }
-    notes
 }
 
 impl Choice {

@@ -13,6 +13,7 @@ use crate::{Document, Study};
 
 /// Longer lists are abridged; the page and the JSON have them in full.
 const MAX_LISTED: usize = 6;
+const REGRET: &str = "Regret is how many times worse the p99 or the throughput is than with the workload's best setting.";
 const NOT_CARRIED: &str = "load-not-carried";
 /// ADR-50 expects API replies within this time.
 const API_DEADLINE_NS: f64 = 2e9;
@@ -114,6 +115,7 @@ impl Regrets {
                 self.verdict(&label(baseline), &baseline.regret)
             ));
         }
+        details.push(REGRET.to_owned());
         let overrides = best.overrides.as_ref().filter(|it| !it.is_empty());
         if let Some((overrides, effects)) = overrides.zip(best.effects.as_ref()) {
             details.push(self.harm(effects));
@@ -164,7 +166,8 @@ impl Regrets {
         let figures = self.ranked_by.of(regret).zip(regret.median);
         let figures = figures.map(|(ranked, median)| {
             let [ranked, median] = [ranked, median].map(three_digits);
-            format!("; {} {ranked}, median {median}", self.ranked_by.label())
+            let label = self.ranked_by.label();
+            format!(", with a {label} of {ranked} and a median of {median}")
         });
         format!("{subject} {carried}{}", figures.unwrap_or_default())
     }

@@ -206,7 +206,9 @@ impl Rounds {
                 "Resumed after {resumed} runs of an interrupted sweep."
             ));
         }
-        header.notes.push(format!("Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."));
+        header.note_method(format!(
+            "Runs per point: {repeats}. Figures are means, ± their 95 % confidence interval; the status is that of the worst run."
+        ));
         if let Some(journal) = journal {
             header.close_journal(journal);
         }

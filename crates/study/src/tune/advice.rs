@@ -1,12 +1,19 @@
 //! The first lines of a recommendation: up to where it holds, what it costs, and its caveats.
 
-use tidegate_report::text::{count, short, three_digits};
+use tidegate_report::text::{count, three_digits};
 use tidegate_scenario::ProfileName;
 
-use super::ranking::Candidate;
+use super::ranking::{Candidate, NEGLIGIBLE};
 use super::{Baseline, Tuning, price, setting};
-use crate::document::{change, nanoseconds, rate};
-use crate::sample::Status;
+use crate::document::{change, enumerate, nanoseconds, rate};
+
+/// A figure by which settings are compared.
+struct Figure {
+    name: &'static str,
+    value: fn(&Candidate) -> Option<f64>,
+    show: fn(f64) -> String,
+    higher_is_better: bool,
+}
 
 impl Tuning {
     pub(super) fn holds(&self) -> Option<String> {
@@ -30,7 +37,7 @@ impl Tuning {
             ""
         };
         Some(format!(
-            "Holds up to {}{load}{}.{slo}",
+            "It holds up to {}{load}{}.{slo}",
             bound(limits.is_open[0]),
             round_trip.unwrap_or_default()
         ))
@@ -52,63 +59,125 @@ impl Tuning {
         ))
     }
 
-    /// The costs, each with that of the current setting.
-    pub(super) fn price(&self, best: &Candidate) -> String {
-        let current = self.current.as_ref().map(|current| &current.candidate);
-        // A stalled run measured next to nothing.
-        let current = current
-            .filter(|one| one.setting != best.setting && one.summary.status != Status::Stall);
-        let figure = |value: fn(&Candidate) -> Option<String>, label: &str| {
-            let other = current.and_then(value).map(|other| format!(" ({other})"));
-            Some(format!(
-                "{} {label}{}",
-                value(best)?,
-                other.unwrap_or_default()
-            ))
-        };
-        let figures = [
-            figure(|one| Some(short(one.peak())), "msg/s at peak"),
-            figure(
-                |one| one.summary.acks_per_message.map(three_digits),
-                "acks per message",
-            )
-            .filter(|_| self.search.is_fast()),
-            figure(
-                |one| Some(count(one.lost_per_leader_change? as u64)),
-                "messages lost per leader change",
-            ),
-        ];
-        let against = current.map(|current| format!(" (and that of {})", current.setting));
-        format!(
-            "Price{}: {}.",
-            against.unwrap_or_default(),
-            figures.into_iter().flatten().collect::<Vec<_>>().join(", ")
-        )
+    /// What the recommendation gains and costs against the current and the default setting.
+    pub(super) fn comparison(&self, best: &Candidate) -> Vec<String> {
+        let current = self.current.as_ref();
+        let default = self.default.as_ref().filter(|default| {
+            current.is_none_or(|current| current.candidate.setting != default.candidate.setting)
+        });
+        let is_other = |baseline: &&Baseline| baseline.candidate.setting != best.setting;
+        let mut sentences = Vec::new();
+        if !current
+            .filter(is_other)
+            .is_some_and(|current| current.p99_change.is_some())
+        {
+            sentences.push(self.own_figures(best));
+        }
+        if let Some(current) = current.filter(is_other) {
+            sentences.extend(self.against("current", current, best, &self.figures()));
+        }
+        if let Some(default) = default.filter(is_other) {
+            let [p99, throughput, ..] = self.figures();
+            let against = self.against("default", default, best, &[p99, throughput]);
+            sentences.push(against.join(" "));
+        }
+        sentences
     }
 
-    pub(super) fn gain(&self, role: &str, baseline: &Baseline) -> String {
-        let setting = baseline.candidate.setting;
-        let name = if self.search.is_fast() || setting.per_group {
-            self.name(setting)
-        } else {
-            setting.window.keys()
-        };
+    fn figures(&self) -> [Figure; 4] {
         let throughput = if self.search.is_open_loop() {
-            "peak throughput"
+            "the peak throughput"
         } else {
-            "throughput"
+            "the throughput"
         };
-        match baseline.p99_change.zip(baseline.peak_change) {
-            Some((p99, peak)) => format!(
-                "Against the {role} {name}: {} {}, {throughput} {}.",
-                self.p99_name(),
-                change(p99),
-                change(peak)
-            ),
-            None => {
-                let problem = baseline.candidate.summary.problem.as_deref();
-                format!("With the {role} {name}, {}.", problem.unwrap_or_default())
+        let p99 = if self.outage_sets_p99 {
+            "the p99 without faults"
+        } else {
+            "the p99"
+        };
+        [
+            Figure {
+                name: p99,
+                value: |one| Some(one.p99()).filter(|p99| p99.is_finite()),
+                show: nanoseconds,
+                higher_is_better: false,
+            },
+            Figure {
+                name: throughput,
+                value: |one| Some(one.peak()),
+                show: rate,
+                higher_is_better: true,
+            },
+            Figure {
+                name: "the number of acks per message",
+                value: |one| {
+                    let acks = one.summary.acks_per_message;
+                    acks.filter(|_| one.setting.window.is_fast())
+                },
+                show: three_digits,
+                higher_is_better: false,
+            },
+            Figure {
+                name: "the loss per leader change",
+                value: |one| one.lost_per_leader_change,
+                show: |lost| format!("{} messages", count(lost as u64)),
+                higher_is_better: false,
+            },
+        ]
+    }
+
+    /// The figures of a recommendation that no working setting can be compared with.
+    fn own_figures(&self, best: &Candidate) -> String {
+        let clauses: Vec<String> = self
+            .figures()
+            .iter()
+            .filter_map(|figure| {
+                let value = (figure.show)((figure.value)(best)?);
+                Some(format!("{} is {value}", figure.name))
+            })
+            .collect();
+        format!("With it, {}.", enumerate(&clauses))
+    }
+
+    fn against(
+        &self,
+        role: &str,
+        baseline: &Baseline,
+        best: &Candidate,
+        figures: &[Figure],
+    ) -> Vec<String> {
+        let other = &baseline.candidate;
+        let subject = format!("the {role} setting ({})", self.describe(other.setting));
+        if baseline.p99_change.is_none() {
+            let problem = other.summary.problem.as_deref().unwrap_or_default();
+            return vec![format!("With {subject}, {problem}.")];
+        }
+        let (mut gains, mut costs) = (Vec::new(), Vec::new());
+        for figure in figures {
+            let Some((before, after)) = (figure.value)(other).zip((figure.value)(best)) else {
+                continue;
+            };
+            if (after - before).abs() <= NEGLIGIBLE * before {
+                continue;
             }
+            let verb = if after > before { "rises" } else { "falls" };
+            let [from, to] = [before, after].map(figure.show);
+            let clause = format!("{} {verb} from {from} to {to}", figure.name);
+            if (after > before) == figure.higher_is_better {
+                gains.push(clause);
+            } else {
+                costs.push(clause);
+            }
+        }
+        match (gains.as_slice(), costs.as_slice()) {
+            ([], []) => vec![format!("It measures about the same as {subject}.")],
+            (changes, []) | ([], changes) => {
+                vec![format!("Compared with {subject}, {}.", enumerate(changes))]
+            }
+            _ => vec![
+                format!("Compared with {subject}, {}.", enumerate(&gains)),
+                format!("Trade-off: {}.", enumerate(&costs)),
+            ],
         }
     }
 

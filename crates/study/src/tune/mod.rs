@@ -416,13 +416,13 @@ impl Tuning {
                 .slo
                 .as_ref()
                 .map_or_else(String::new, |slo| format!(", subject to {slo}"));
-        header.notes.push(format!("Objective: {objective}."));
-        header.notes.push(format!(
+        header.note_method(format!("Objective: {objective}."));
+        header.note_method(format!(
             "{} settings were measured. Runs per finalist: {}; where they differ, ± gives the 95 % confidence interval.",
             search.candidates.len(),
             search.repeats
         ));
-        header.notes.extend(workload::describe_length(config));
+        header.note_run_length(config);
         let ranking = search.ranking();
         let confirmed = review.confirmed.filter(|_| !header.partial);
         let best = confirmed.map(|setting| &search.candidates[&setting]);

@@ -85,8 +85,10 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
 
 fn explain_in_flight(search: &Search, best: &Candidate) -> String {
     let descending = search.candidates.values().rev();
-    let mut smaller =
-        descending.filter(|one| one.setting.window.size() < best.setting.window.size());
+    let tied = search.ranking().tied_with(best);
+    let mut smaller = descending
+        .filter(|one| one.setting.window.size() < best.setting.window.size())
+        .filter(|one| !tied.contains(&one.setting));
     let smaller = smaller.find_map(|other| {
         let drawback = drawback(search, best, other)?;
         Some(format!(

@@ -10,7 +10,7 @@ use super::Tuning;
 use super::ranking::{Candidate, HEADROOM};
 use super::setting::Setting;
 use super::window::Window;
-use crate::document::{Table, nanoseconds, or_dash, rate, spaced};
+use crate::document::{Table, nanoseconds, or_dash, rate};
 use crate::estimate::show;
 use crate::sample::{self, Metric, Status};
 use crate::warning::{NARROW_MARGIN, UNSTABLE};
@@ -67,16 +67,9 @@ impl Study for Tuning {
             document.tables.push(simulated.table(self));
         }
         let front = &self.pareto_front;
-        if self.search.is_fast() && !front.is_empty() {
-            let title = if front.len() > MAX_LISTED {
-                "Pareto front (abridged)"
-            } else {
-                "Pareto front"
-            };
-            let shown = spaced(front.len(), MAX_LISTED)
-                .into_iter()
-                .map(|index| &self.search.candidates[&front[index]]);
-            document.tables.push(self.table(title, shown));
+        if self.search.is_fast() {
+            let front = front.iter().map(|setting| &self.search.candidates[setting]);
+            document.appendix.push(self.table("Pareto front", front));
         }
         document
             .appendix
@@ -128,7 +121,7 @@ impl Study for Tuning {
 
 impl Tuning {
     fn recommend(&self, best: &Candidate, document: &mut Document) {
-        let [current, default] = self.search.baselines;
+        let [current, _] = self.search.baselines;
         let verb = if best.setting == current {
             "Keep"
         } else if current.window == Window::Sync {
@@ -145,22 +138,9 @@ impl Tuning {
             .extend(narrow.as_ref().map(|_| NARROW_MARGIN.to_owned()));
         let details = &mut document.details;
         details.extend(self.holds().into_iter().chain(narrow));
+        details.extend(self.comparison(best));
         details.extend(self.largest_window());
-        details.push(self.price(best));
         details.extend(self.bugs().chain(self.one_ack_caveat(best)));
-        let baselines = [
-            ("current", self.current.as_ref()),
-            (
-                "default",
-                self.default.as_ref().filter(|_| default != current),
-            ),
-        ];
-        for (role, baseline) in baselines {
-            let baseline = baseline.filter(|baseline| baseline.candidate.setting != best.setting);
-            document
-                .details
-                .extend(baseline.map(|baseline| self.gain(role, baseline)));
-        }
         let why = self.reason.iter().map(|reason| format!("Why: {reason}."));
         document.details.extend(why);
         if !self.outage_sets_p99
@@ -195,9 +175,11 @@ impl Tuning {
             ));
         }
         if !names.is_empty() {
-            document
-                .details
-                .push(format!("Statistically tied: {}.", names.join(", ")));
+            document.details.push(format!(
+                "The runs cannot tell it apart from {} {}.",
+                self.setting_heading(),
+                names.join(", ")
+            ));
         }
         let window = best.setting.window;
         let size = window.size().to_string();

@@ -12,8 +12,8 @@ use super::ranking::Candidate;
 use super::search::Search;
 use super::setting::{ACK_TIMEOUTS, PING_INTERVALS, Setting};
 use super::{Margin, Review, prepare};
-use crate::document::{Table, change, nanoseconds, or_dash, rate};
-use crate::estimate::Estimate;
+use crate::document::{Table, change, enumerate, nanoseconds, or_dash, rate};
+use crate::estimate::{Estimate, show};
 use crate::header::Header;
 use crate::sample::Status;
 use crate::{Evaluator, StudyError};
@@ -49,6 +49,9 @@ struct Figures {
     highest_throughput_per_second: f64,
     /// The 99th percentile of the latency, without faults if an outage would set it.
     p99_ns: Option<f64>,
+    /// The same with its confidence interval, unless it was measured only once.
+    #[serde(skip)]
+    p99_estimate: Option<Estimate>,
     /// The CPU time of all servers per message. Null if it was not measured.
     server_cpu_ns_per_message: Option<f64>,
     /// The messages whose fate their publishers do not learn when the leader is killed. Null if no leader changed.
@@ -59,6 +62,8 @@ struct Figures {
 struct Metric {
     name: &'static str,
     value: fn(&Figures) -> Option<f64>,
+    /// The confidence interval of the value, if it has one.
+    estimate: fn(&Figures) -> Option<Estimate>,
     show: fn(f64) -> String,
     higher_is_better: bool,
 }
@@ -67,24 +72,28 @@ const METRICS: [Metric; 4] = [
     Metric {
         name: "highest throughput",
         value: |figures| Some(figures.highest_throughput_per_second),
+        estimate: |_| None,
         show: rate,
         higher_is_better: true,
     },
     Metric {
         name: "p99",
         value: |figures| figures.p99_ns,
+        estimate: |figures| figures.p99_estimate,
         show: nanoseconds,
         higher_is_better: false,
     },
     Metric {
         name: "server CPU per message",
         value: |figures| figures.server_cpu_ns_per_message,
+        estimate: |_| None,
         show: nanoseconds,
         higher_is_better: false,
     },
     Metric {
         name: "messages in doubt",
         value: |figures| figures.in_doubt_per_leader_change,
+        estimate: |_| None,
         show: |messages| count(messages as u64),
         higher_is_better: false,
     },
@@ -99,6 +108,10 @@ impl Figures {
         Self {
             highest_throughput_per_second: working.map(Candidate::peak).fold(0.0, f64::max),
             p99_ns: Some(best.p99()).filter(|p99| p99.is_finite()),
+            p99_estimate: best
+                .summary
+                .p99_ns
+                .filter(|_| best.p99_without_faults_ns.is_none()),
             server_cpu_ns_per_message: cpu.map(|cpu| cpu.mean),
             in_doubt_per_leader_change: best.in_doubt_per_leader_change,
         }
@@ -173,7 +186,7 @@ impl Switch {
         for metric in &METRICS {
             let Some(ratio) = self
                 .ratio(metric)
-                .filter(|it| (it - 1.0).abs() >= NOTABLE_CHANGE)
+                .filter(|it| (it - 1.0).abs() >= NOTABLE_CHANGE && !self.is_tied(metric))
             else {
                 continue;
             };
@@ -189,9 +202,9 @@ impl Switch {
                 costs.push(effect);
             }
         }
-        match (gains.join(" and "), costs.join(" and ")) {
+        match (enumerate(&gains), enumerate(&costs)) {
             (gains, costs) if gains.is_empty() && costs.is_empty() => format!(
-                "{subject} would change no figure by more than {}, so there is little reason to switch.",
+                "{subject} would change no figure by more than {} or the scatter of the runs, so there is little reason to switch.",
                 percent(NOTABLE_CHANGE)
             ),
             (gains, costs) if gains.is_empty() => {
@@ -202,6 +215,14 @@ impl Switch {
         }
     }
 
+    /// Whether the runs scatter too much to show a difference.
+    fn is_tied(&self, metric: &Metric) -> bool {
+        let [before, after] = [self.before, self.after].map(|side| (metric.estimate)(&side?));
+        before
+            .zip(after)
+            .is_some_and(|(before, after)| before.overlaps(after, 0.0))
+    }
+
     /// The figure with fast ingest over that without.
     fn ratio(&self, metric: &Metric) -> Option<f64> {
         let before = (metric.value)(self.before.as_ref()?).filter(|before| *before > 0.0)?;
@@ -210,8 +231,13 @@ impl Switch {
 
     pub(super) fn table(&self) -> Option<Table> {
         let sides = [self.before?, self.after?];
-        let rows = METRICS.iter().map(|metric| {
-            let [before, after] = sides.map(|side| or_dash((metric.value)(&side), metric.show));
+        let is_measured =
+            |metric: &&Metric| sides.iter().any(|side| (metric.value)(side).is_some());
+        let rows = METRICS.iter().filter(is_measured).map(|metric| {
+            let [before, after] = sides.map(|side| match (metric.estimate)(&side) {
+                Some(estimate) => show(Some(estimate), metric.show),
+                None => or_dash((metric.value)(&side), metric.show),
+            });
             let change = or_dash(self.ratio(metric), |ratio| change(ratio - 1.0));
             vec![metric.name.to_owned(), before, after, change]
         });

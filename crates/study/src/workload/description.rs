@@ -1,11 +1,8 @@
 //! A load in words, for the reports of studies.
 
-use tidegate_core::machine::Time;
-use tidegate_core::units::Span;
 use tidegate_report::{World, describe_workload, stored_config};
 use tidegate_scenario::{Config, Spec};
 
-use super::length::length;
 use super::rate::total_rate;
 use super::{has_disruptions, is_open_loop};
 use crate::document::rate;
@@ -40,22 +37,4 @@ fn traits(config: &Config) -> Vec<String> {
         parts.push("with faults".to_owned());
     }
     parts
-}
-
-/// How long each run lasts, for the notes of a report.
-pub(crate) fn describe_length(config: &Config) -> Option<String> {
-    let warm_up = config
-        .warm_up
-        .known()
-        .filter(|warm_up| *warm_up > Time::ZERO);
-    let warm_up = warm_up.map(|warm_up| format!(", including {} of warm-up", Span(warm_up)));
-    let without = match config.warm_up.known() {
-        Some(_) => ", and its slow start is measured unless you add --set warm_up=TIME",
-        None => "",
-    };
-    Some(format!(
-        "Each run lasts up to {}{}; --duration changes the length.",
-        Span(length(config)?),
-        warm_up.as_deref().unwrap_or(without)
-    ))
 }

@@ -9,7 +9,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{Arrival, Config, Fault, FaultAction, PayloadSize, Publishers, Spec};
 
-pub(crate) use self::description::{ACK_LATENCY, describe, describe_length, latency_name};
+pub(crate) use self::description::{ACK_LATENCY, describe, latency_name};
 pub(crate) use self::length::{
     MAX_SIM_LENGTH, ending_at, has_given_length, lasting, length, saturated_for, seconds,
     stretched, timed,

@@ -83,7 +83,12 @@ impl Plan {
         if !self.projections.gives_up() {
             document.tables.push(self.deployment_steps());
         }
-        document.tables.push(self.simulations());
+        let tables = if self.projections.gives_up() {
+            &mut document.tables
+        } else {
+            &mut document.appendix
+        };
+        tables.push(self.simulations());
     }
 
     pub(super) fn refuse(&self, closest: &Rejection, document: &mut Document) {

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use tidegate_report::Column;
 
-pub(super) use self::notes::notes;
+pub(super) use self::notes::replace_notes;
 use super::catalog::Period;
 use super::{Design, Plan, Survive};
 use crate::{Document, Study};

@@ -4,24 +4,26 @@ use tidegate_scenario::{Arrival, Compression, Retention, Spec};
 
 use crate::confirmation::LONG_RUN;
 use crate::document::rate;
+use crate::header::Header;
 use crate::plan::problem::Problem;
 use crate::plan::verify::Passed;
 use crate::plan::{Request, Survive, checks, counted};
-use crate::workload;
 
-pub(in crate::plan) fn notes(
+/// The earlier notes concern the load as written, and not the planned cluster.
+pub(in crate::plan) fn replace_notes(
+    header: &mut Header,
     problem: &Problem,
     best: Option<&Passed>,
     request: &Request,
     original: &Spec,
-) -> Vec<String> {
+) {
     let mut groups = problem.scenario.config.publishers.iter();
     let arrivals = if groups.all(|group| group.arrival == Arrival::Poisson) {
         "Arrivals are Poisson, as from independent clients; --set arrival=constant paces them evenly."
     } else {
         "Arrivals are the scenario's own. Evenly paced ones are kinder to latency than Poisson arrivals."
     };
-    let mut notes = vec![arrivals.to_owned()];
+    header.notes = vec![arrivals.to_owned()];
     if let Some(Passed {
         candidate,
         scenario,
@@ -33,27 +35,29 @@ pub(in crate::plan) fn notes(
             Survive::Zone => ", with the zones down in turn,",
             Survive::None => "",
         };
-        notes.push(format!(
+        header.note_method(format!(
             "A plan must hold at {} on {} of leaders and clients{turns} and in a run {LONG_RUN} times as long. It must also \
              hold at the peak and at {}, and lose nothing.",
             rate(problem.rate / problem.target),
             counted(checks::placements(problem, candidate.nodes) as u32, "random placement"),
             problem.quiet_rate_name()
         ));
-        notes.extend(workload::describe_length(&scenario.config));
+        header.note_run_length(&scenario.config);
         let calibration = scenario.calibration();
         let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
         let warnings = scenario.warnings(None).into_iter();
         let others = outside.into_iter().chain(scenario.notes(None));
         let others = others.chain(warnings.map(|warning| format!("warning {warning}")));
-        notes.extend(others.map(|it| format!("{}{}.", it[..1].to_uppercase(), &it[1..])));
+        header
+            .notes
+            .extend(others.map(|it| format!("{}{}.", it[..1].to_uppercase(), &it[1..])));
     }
     let stream = &problem.stream;
+    if problem.zones > 1 {
+        let note = "Traffic between zones covers replication and forwarding, before compression, and not clients or consumers.";
+        header.note_method(note.to_owned());
+    }
     let assumptions = [
-        (
-            problem.zones > 1,
-            "Traffic between zones covers replication and forwarding, before compression, and not clients or consumers.",
-        ),
         (
             stream.compression == Some(Compression::S2),
             "Storage is sized without compression.",
@@ -68,7 +72,7 @@ pub(in crate::plan) fn notes(
         ),
     ];
     let assumptions = assumptions.into_iter().filter(|(applies, _)| *applies);
+    let notes = &mut header.notes;
     notes.extend(assumptions.map(|(_, note)| note.to_owned()));
     notes.extend(request.catalog.iter().flat_map(|it| it.notes(original)));
-    notes
 }

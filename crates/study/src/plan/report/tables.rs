@@ -12,7 +12,7 @@ use crate::plan::summary::Rejection;
 use crate::plan::{Plan, files};
 
 /// The node types whose failure the summary explains. The page and the JSON list every candidate.
-const SUMMARY_REJECTIONS: usize = 8;
+const SUMMARY_REJECTIONS: usize = 5;
 
 impl Plan {
     pub(super) fn deployment_steps(&self) -> Table {
