@@ -114,7 +114,7 @@ soak-example: ## Test examples/own-publisher outside the workspace, with two asy
 	  cd "$$copy" && $(EXAMPLE_TEST) 2>&1 | grep "built without tidegate's tokio patch"
 
 .PHONY: study
-study: release ## Repeat the study in docs/choosing-settings.md
+study: release ## Repeat the study in results/standard-suite.md
 	$(TIDEGATE) tune --suite standard
 	$(TIDEGATE) tune --suite standard-holdout --vary policy.ack_delay=200us,1ms
 	for vary in publishers=1,4,16,64,256 size=128..32KiB:x4 rtt=200us,2ms,10ms,30ms replicas=1,3; do \
@@ -123,6 +123,18 @@ study: release ## Repeat the study in docs/choosing-settings.md
 	  cp $$out/capacity-capacity.svg results/capacity/$${vary%%=*}.svg && \
 	  cp $$out/capacity.csv results/capacity/$${vary%%=*}.csv && rm -r $$out || exit; \
 	done
+
+.PHONY: images
+images: release ## Redraw the pictures of the README and the guides
+	out=$$(mktemp -d) && trap 'rm -rf "$$out"' EXIT && \
+	  $(TIDEGATE) tune --publishers 4 --rate 20k --rtt 2ms --out $$out && \
+	  $(TIDEGATE) plan --rate 20k --publishers 20 --size 600 --replicas 3 --zones 3 --max-age 24h --slo 'p99<100ms' --out $$out && \
+	  $(TIDEGATE) capacity --nodes 3 --cores 4 --disk gp3 --replicas 3 --publishers 20 --size 8KiB --slo 'p99<100ms' --out $$out && \
+	  $(TIDEGATE) sim example:rust-window-of-one --out $$out && \
+	  cp $$out/tune-latency.svg docs/images/tune.svg && \
+	  cp $$out/plan-latency.svg docs/images/plan.svg && \
+	  cp $$out/capacity-latency.svg docs/images/capacity.svg && \
+	  grep -zoP '(?s)<svg .*?</svg>\n' $$out/report.html | tr -d '\0' > docs/images/stall.svg
 
 .PHONY: soak-pulsar
 soak: soak-pulsar
@@ -139,10 +151,10 @@ soak-live: release ## Run each fault workload REPEATS times on three local serve
 	  $(foreach file,$(FAULT_FILES),$(foreach repeat,$(shell seq $(REPEATS)),$(file))) \
 	  --local 3 --out results/soak-live
 
-live-tables: ## Measure workloads/ on local servers and write docs/internals/live-figures.md (90 minutes)
+live-tables: ## Measure workloads/ on local servers and write results/live-figures.md (90 minutes)
 	$(CARGO) run --locked --release --example xtask -- live-figures
 
-tables: ## Regenerate docs/internals/leader-changes.md
+tables: ## Regenerate results/leader-changes.md
 	$(CARGO) xtask leader-changes
 
 deny: ## Check the dependency rules with cargo-deny (cargo install cargo-deny --locked)

@@ -93,7 +93,7 @@ fn hunt(client: &str, command: &str) {
 
 /// The bold entries in a client's column of the situation table.
 fn listed_causes(client: &str) -> BTreeSet<&'static str> {
-    let lines = include_str!("../docs/clients.md").lines();
+    let lines = include_str!("../docs/reference/clients.md").lines();
     let mut rows = lines.skip_while(|line| !line.starts_with("| Situation"));
     let mut headings = rows.next().unwrap_or_default().split('|');
     let column = headings.position(|heading| heading.trim() == client);

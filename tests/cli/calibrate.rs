@@ -261,12 +261,17 @@ fn the_reference_has_the_accuracy_that_the_readme_states() {
         ])
         .expect(0)
         .document();
-    let readme = std::fs::read_to_string(project("README.md")).unwrap();
+    let [readme, accuracy, guide] = ["README.md", "docs/accuracy.md", "docs/guides/calibrate.md"]
+        .map(|page| std::fs::read_to_string(project(page)).unwrap());
     for (metric, digits) in [("throughput", 1), ("p99", 0)] {
         let [median, worst] = ["median_error", "worst_error"]
             .map(|key| 100.0 * check["accuracy"][metric][key].as_f64().unwrap());
         let claim = format!("**{median:.digits$} % for {metric}** (worst {worst:.0} %)");
         assert!(readme.contains(&claim), "the README lacks {claim}");
+        let claim = format!("{median:.digits$} % at the median and {worst:.0} % at worst");
+        assert!(accuracy.contains(&claim), "Accuracy lacks {claim}");
+        let claim = format!("{metric} error {median:.1} % at the median");
+        assert!(guide.contains(&claim), "the guide lacks {claim}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Replays the worked examples of `docs/serve.md` against `tidegate serve`.
+//! Replays the worked examples of `examples/serve/README.md` against `tidegate serve`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::served::Served;
 use crate::common::sandbox::until;
 use crate::common::timing::widen_until;
 
-const PAGE: &str = include_str!("../../docs/serve.md");
+const PAGE: &str = include_str!("../../examples/serve/README.md");
 
 /// A heading, additions to the scenario, and the dialogue.
 struct Example {
@@ -22,9 +22,7 @@ struct Example {
 
 /// The file that all examples begin with, and the examples.
 fn examples() -> (&'static str, Vec<Example>) {
-    let (_, section) = PAGE.split_once("\n## What a client meets").unwrap();
-    let section = section.split("\n## ").next().unwrap();
-    let mut parts = section.split("\n### ");
+    let mut parts = PAGE.split("\n## ");
     let file = block(parts.next().unwrap(), "toml").unwrap();
     let examples = parts.map(|part| Example {
         name: part.lines().next().unwrap(),

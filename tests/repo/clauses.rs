@@ -1,4 +1,4 @@
-//! Every reference in `docs/internals/adr-50.md` resolves, and every clause cited by a source,
+//! Every reference in `tests/repo/adr-50.md` resolves, and every clause cited by a source,
 //! judge or scenario is listed there.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use tidegate_observe::judge::Judges;
 use crate::common::tree::{files, read, top};
 use crate::known::tests_of;
 
-const LIST: &str = "docs/internals/adr-50.md";
+const LIST: &str = "tests/repo/adr-50.md";
 /// The header of each table.
 const HEADER: &str = "| Id | Who | Requirement | Covered by | Recordings and differences |";
 /// What the ids of all clauses begin with.
@@ -384,7 +384,7 @@ fn tree() -> Known {
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",
         "README.md",
-        "docs/scenarios.md",
+        "docs/reference/scenarios/README.md",
     ] {
         let ids = marked(&read(name)).into_iter();
         known.mentions.extend(ids.map(|id| (name.to_owned(), id)));

@@ -1,21 +1,15 @@
-//! The examples of the scenario pages parse.
+//! The examples of scenario files in the manual parse.
 
 use tidegate::Scenario;
 
 use crate::common::tree::{files, read};
 
-/// The overview followed by the topic pages.
-fn reference() -> String {
-    let mut text = read("docs/scenarios.md");
-    for page in files("docs/scenarios", "md") {
-        text.push_str(&read(&page));
-    }
-    text
-}
-
 #[test]
 fn documented_examples_are_valid() {
-    let documents = [reference(), read("README.md")];
+    let mut pages = files("docs/reference/scenarios", "md");
+    pages.extend(files("docs/guides", "md"));
+    pages.push("docs/reference/live.md".to_owned());
+    let documents: Vec<String> = pages.iter().map(|page| read(page)).collect();
     let mut examples = 0;
     for example in documents
         .iter()

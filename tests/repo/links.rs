@@ -65,8 +65,10 @@ fn links_resolve() {
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",
         "CHANGELOG.md",
+        "SECURITY.md",
     ];
-    let nested = ["docs", "crates", "tests"].map(|folder| files(folder, "md"));
+    let nested =
+        ["docs", "crates", "tests", "examples", "results"].map(|folder| files(folder, "md"));
     let pages = front.map(str::to_owned).into_iter().chain(nested.concat());
     let mut broken = Vec::new();
     for page in pages {

@@ -1,5 +1,5 @@
-//! `docs/server-bugs.md` lists every modelled bug, and its references and those of
-//! `docs/internals/observed.md` resolve.
+//! `docs/reference/server-bugs.md` lists every modelled bug, and its references and those of
+//! `tests/repo/observed.md` resolve.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use tidegate_scenario::Defect;
 use crate::common::tree::{files, read};
 use crate::page::{Known, check_shown, quoted, rows};
 
-const BUGS: &str = "docs/server-bugs.md";
+const BUGS: &str = "docs/reference/server-bugs.md";
 const BUGS_HEADER: &str =
     "| Name | Trigger | What a publisher sees | Versions | Source | Shown in |";
-const OBSERVED: &str = "docs/internals/observed.md";
+const OBSERVED: &str = "tests/repo/observed.md";
 const OBSERVED_HEADER: &str = "| Observed | Held by |";
 const EXEMPT: [&str; 1] = ["*not modelled*"];
 

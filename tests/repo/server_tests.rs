@@ -1,4 +1,4 @@
-//! Every nats-server test in `docs/internals/server-tests.md` has a counterpart that exists, or a
+//! Every nats-server test in `tests/repo/server-tests.md` has a counterpart that exists, or a
 //! reason why not.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::common::tree::read;
 use crate::page::{Known, check_shown, rows};
 
-const PAGE: &str = "docs/internals/server-tests.md";
+const PAGE: &str = "tests/repo/server-tests.md";
 /// The header of each table.
 const HEADER: &str = "| Test | What it shows | Covered by |";
 /// Where a test of the server has no counterpart here, the reason follows these words.

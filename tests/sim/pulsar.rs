@@ -419,7 +419,7 @@ fn any_override_is_rejected_or_runs_and_round_trips() {
 
 #[test]
 fn the_reference_lists_every_key_and_judge() {
-    let page = tree::read("docs/pulsar-scenarios.md");
+    let page = tree::read("crates/pulsar/README.md");
     let settings = serde_json::json!(load("counter-example-ceiling", &[]).settings);
     let tables = settings
         .as_object()

@@ -2,7 +2,7 @@
 //!
 //! `broker` and `consumer` are pure state machines. `world` connects them and lists the steps that
 //! are enabled: `run` always takes the earliest, and `search` takes them all. Each rejected design is
-//! a `Variant` that changes one rule. `docs/internals/pip-493.md` has the findings.
+//! a `Variant` that changes one rule. `crates/pulsar/pip-493.md` has the findings.
 
 mod broker;
 mod consumer;

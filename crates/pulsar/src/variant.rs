@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A change to one rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[schemars(extend("x-listed-in" = "docs/pulsar-scenarios.md"))]
+#[schemars(extend("x-listed-in" = "crates/pulsar/README.md"))]
 pub(crate) enum Variant {
     /// The client sends the command but has no guard.
     BrokerHalfOnly,

@@ -10,7 +10,7 @@
 //!   act on processes and routes.
 //! - `judging` derives the events that the judges need from the traffic and from reading the streams back.
 //!
-//! `docs/internals/real-server.md` explains the design and its limits.
+//! `crates/real-server/README.md` explains the design and its limits.
 
 mod build;
 mod cluster;

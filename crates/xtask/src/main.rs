@@ -15,9 +15,9 @@ const USAGE: &str = "\
 Usage: cargo xtask <TASK>
 
 Tasks:
-  generate        Write docs/reference, the JSON Schemas, THIRD-PARTY.md, docs/clients.md and docs/internals/live-figures.md
-  clients         Write only docs/clients.md
-  leader-changes  Simulate leader changes and write docs/internals/leader-changes.md
+  generate        Write docs/reference, the JSON Schemas, THIRD-PARTY.md, docs/reference/clients.md and results/live-figures.md
+  clients         Write only docs/reference/clients.md
+  leader-changes  Simulate leader changes and write results/leader-changes.md
   live-figures    Measure workloads/ on local servers, then generate (run it with `make live-tables`)";
 
 fn main() -> ExitCode {

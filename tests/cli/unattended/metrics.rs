@@ -64,7 +64,7 @@ fn serves_the_documented_metrics() {
         samples["tidegate_response_time_seconds_bucket{le=\"+Inf\"}"],
         samples["tidegate_response_time_seconds_count"]
     );
-    let guide = read("docs/soak.md");
+    let guide = read("docs/reference/soak.md");
     let names = guide.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     // Only a soak test knows its loss before the end.
     for name in names.filter(|name| name.starts_with("tidegate_") && !name.contains("lost")) {

@@ -138,7 +138,7 @@ fn an_error_during_the_load_reaches_the_result() {
 
 #[test]
 fn the_documented_permissions_suffice_with_an_inbox_prefix() {
-    let guide = read("docs/production.md");
+    let guide = read("docs/reference/live.md");
     let permissions = guide
         .split("```")
         .find_map(|block| block.strip_prefix("conf"));

@@ -9,7 +9,7 @@ use tidegate_model::server::message::ConnectionId;
 use tidegate_scenario::LameDuck;
 
 /// From SIGKILL until the sockets close: the kernel first stops the threads and frees the memory.
-/// `docs/internals/leader-changes.md` has the measurement, as for the next constant.
+/// `results/leader-changes.md` has the measurement, as for the next constant.
 pub const KILL_RESET_DELAY: Time = Time::from_millis(12);
 /// From a server's last read until its clients see the end of a graceful shutdown.
 const SHUTDOWN_RESET_DELAY: Time = Time::from_millis(1);

@@ -110,7 +110,7 @@ impl fmt::Display for ServerVersion {
     }
 }
 
-/// Releases that share the model of an earlier one. `docs/server-bugs.md` gives the evidence.
+/// Releases that share the model of an earlier one. `docs/reference/server-bugs.md` gives the evidence.
 const PATCH_RELEASES: [&str; 6] = ["2.14.7", "2.14.8", "2.14.9", "2.14.10", "2.15.2", "2.15.3"];
 
 /// How the model represents an arbitrary nats-server release.

@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn columns_are_documented_and_ordered() {
-        let page = include_str!("../../../../docs/results.md");
+        let page = include_str!("../../../../docs/reference/results.md");
         let result = crate::synthetic::faulty_result();
         let all = columns(&result, &[]);
         for column in &all {

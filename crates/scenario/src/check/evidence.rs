@@ -3,7 +3,7 @@
 use crate::Spec;
 
 /// Two published servers levelled off at 0.45M to 0.51M messages per second, on 8 and on 32 vCPUs and with idle cores.
-/// `docs/internals/accuracy.md` has the sources.
+/// `results/accuracy.md` has the sources.
 const PUBLISHED_SERVER_RATE: f64 = 500_000.0;
 /// The model was compared with saturated servers on this many cores.
 const CHECKED_CORES: u16 = 2;

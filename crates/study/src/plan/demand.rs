@@ -1,6 +1,6 @@
 //! What a load needs in bytes: its records, the data that it retains, and traffic between zones.
 //!
-//! `docs/internals/methods.md` gives the sources of the constants.
+//! `results/resources.md` gives the sources of the constants.
 
 use std::ops::Add;
 

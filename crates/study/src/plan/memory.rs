@@ -1,6 +1,6 @@
 //! The memory of a server: its peak resident size, and the limit for Go's garbage collector.
 //!
-//! The constants are live data of nats-server 2.15.1, which Go's heap multiplies. `docs/internals/methods.md` gives the
+//! The constants are live data of nats-server 2.15.1, which Go's heap multiplies. `results/resources.md` gives the
 //! measurements, and `benches/resources.rs` checks the formula on other loads.
 
 use tidegate_scenario::{Retention, Storage};

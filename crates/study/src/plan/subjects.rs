@@ -1,6 +1,6 @@
 //! What a limit per subject costs: the busiest subject, and the messages that are replaced within old blocks.
 //!
-//! The simulator does not model that work. `docs/internals/methods.md` gives the measurements behind the constants.
+//! The simulator does not model that work. `results/resources.md` gives the measurements behind the constants.
 
 use tidegate_scenario::{Publishers, Storage, SubjectChoice};
 

@@ -1,4 +1,4 @@
-//! The tables in `docs/clients.md`.
+//! The tables in `docs/reference/clients.md`.
 
 mod situations;
 
@@ -78,7 +78,7 @@ pub(crate) fn document() -> Generated {
         bugs = known_bugs(),
         knobs = knobs(),
     );
-    ("docs/clients.md".to_owned(), text)
+    ("docs/reference/clients.md".to_owned(), text)
 }
 
 fn run(overrides: &[&str], client: &str) -> RunResult {
@@ -169,7 +169,7 @@ fn known_bugs() -> String {
     {
         let path = format!("{KNOWN_BUGS}/{name}.toml");
         let about = Scenario::parse(&path, &read(&path)).unwrap().settings.about;
-        table += &format!("| [{name}](../{path}) | {about} |\n");
+        table += &format!("| [{name}](../../{path}) | {about} |\n");
     }
     table
 }

@@ -1,4 +1,4 @@
-//! The situations of `docs/clients.md`. `tests/cli/profiles.rs` repeats them with real packages.
+//! The situations of `docs/reference/clients.md`. `tests/cli/profiles.rs` repeats them with real packages.
 
 use tidegate::Scenario;
 

@@ -1,4 +1,4 @@
-//! The tables in `docs/internals/leader-changes.md`.
+//! The tables in `results/leader-changes.md`.
 
 mod accuracy;
 mod experiment;
@@ -49,7 +49,7 @@ pub(crate) fn document() -> Generated {
          detected by the first ping, after a third of the ack timeout. No judge reported a violation.\n",
     );
     text.push_str(&accuracy_section());
-    ("docs/internals/leader-changes.md".to_owned(), text)
+    ("results/leader-changes.md".to_owned(), text)
 }
 
 fn accuracy_section() -> String {

@@ -1,5 +1,5 @@
 //! Measures `workloads/` on real servers into `results/live-figures.json`, and renders that file as
-//! `docs/internals/live-figures.md`.
+//! `results/live-figures.md`.
 
 mod cells;
 mod chart;
@@ -69,15 +69,12 @@ struct RunFigures {
 pub(crate) fn documents() -> Vec<Generated> {
     let figures = figures();
     vec![
+        ("results/live-figures.md".to_owned(), page::of(&figures)),
         (
-            "docs/internals/live-figures.md".to_owned(),
-            page::of(&figures),
-        ),
-        (
-            "docs/images/live-throughput.svg".to_owned(),
+            "results/live-throughput.svg".to_owned(),
             chart::throughput(&figures),
         ),
-        ("docs/images/live-api.svg".to_owned(), chart::api(&figures)),
+        ("results/live-api.svg".to_owned(), chart::api(&figures)),
     ]
 }
 

@@ -12,7 +12,7 @@ pub(super) fn of(figures: &Figures) -> String {
          share one machine with {} cores and communicate over loopback. Measured on {} with `make live-tables`,\n\
          which generates this page. `results/live-figures.json` contains every run and its command.\n\
          Use these figures to compare publishing modes. They do not predict the capacity of another cluster.\n\n\
-         ![Throughput by publishing mode](../images/live-throughput.svg)\n",
+         ![Throughput by publishing mode](live-throughput.svg)\n",
         figures.server, figures.processors, figures.measured
     );
     throughput(figures, &mut text);
@@ -117,7 +117,7 @@ fn api(figures: &Figures, text: &mut String) {
         "\n## API latency under load\n\n\
          Milliseconds: p50 / p90 / max of about sixty calls per operation, 100 ms apart. The target in ADR-50 is\n\
          at most two seconds.\n\n\
-         ![Latency of API calls on three servers](../images/live-api.svg)\n",
+         ![Latency of API calls on three servers](live-api.svg)\n",
     );
     let columns: Vec<&CellFigures> = cells(figures, API).collect();
     text.push_str("\n| Call |");

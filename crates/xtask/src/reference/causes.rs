@@ -6,7 +6,9 @@ use super::markdown::{Page, sentence};
 
 pub(super) fn page() -> String {
     let mut page = Page::new("Causes");
-    page.paragraph("[Stalls and violations](../causes.md) explains how a cause is chosen, and which ones show no bug.");
+    page.paragraph(
+        "[Results](results.md#causes) explains how a cause is chosen, and which ones show no bug.",
+    );
 
     page.heading(2, "Stalls and violations");
     page.paragraph(

@@ -23,7 +23,7 @@ struct Section<'a> {
 pub(super) fn page(schema: &Value) -> String {
     let mut page = Page::new("Scenario keys");
     page.paragraph(
-        "[Scenario files](../scenarios.md) explains the units, the overrides and how the keys work together. The \
+        "[Scenario files](scenarios/README.md) explains the units, the overrides and how the keys work together. The \
          defaults of costs and cores are those of `calibration = \"none\"`. Any other calibration, including the \
          default one, replaces them; `sim --json` shows the values in effect.",
     );

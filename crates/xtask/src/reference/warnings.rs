@@ -8,7 +8,7 @@ use super::markdown::{Page, prose};
 pub(super) fn page() -> String {
     let mut page = Page::new("Warnings");
     page.paragraph(
-        "A warning is a reason not to take a result at face value. [Results](../results.md#warnings) says which ones \
+        "A warning is a reason not to take a result at face value. [Results](results.md#warnings) says which ones \
          fail a run, and how to permit them.",
     );
     for (heading, source) in [

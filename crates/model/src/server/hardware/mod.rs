@@ -29,7 +29,7 @@ use tidegate_core::window::Window;
 /// The syncs of an atomic batch's staging store, whatever the sync policy: two metadata files, their directory after
 /// each, and the messages (`newBatchStore` in nats-server's `server/jetstream_batching.go`).
 const STAGING_SYNCS: u64 = 5;
-/// The longest that a goroutine keeps its processor while it waits for a sync. `docs/internals/accuracy.md` has
+/// The longest that a goroutine keeps its processor while it waits for a sync. `results/accuracy.md` has
 /// the measurement.
 const MAX_SYNC_HOLD: Time = Time::from_micros(200);
 /// A stream's Raft log is compacted at this size, or else every two to three minutes (`monitorStream` in nats-server's

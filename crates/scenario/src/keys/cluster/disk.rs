@@ -28,7 +28,7 @@ pub struct DiskSpec {
     pub latency: Time,
 }
 
-/// `docs/scenarios/cluster.md` gives the sources and the assumptions.
+/// `docs/reference/scenarios/cluster.md` gives the sources and the assumptions.
 const PRESETS: [(&str, DiskSpec); 4] = [
     // Samsung PM9A3, 1.92 TB.
     ("nvme", DiskSpec::new(2_700_000_000, 130_000, 30)),

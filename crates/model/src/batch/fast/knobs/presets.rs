@@ -1,4 +1,4 @@
-//! The knobs of each client. `docs/clients.md` lists the sources, and `tests/cli/profiles.rs`
+//! The knobs of each client. `docs/reference/clients.md` lists the sources, and `tests/cli/profiles.rs`
 //! compares four of the presets with the real packages.
 
 use super::{
