@@ -131,10 +131,10 @@ images: release ## Redraw the pictures of the README and the guides
 	  $(TIDEGATE) plan --rate 20k --publishers 20 --size 600 --replicas 3 --zones 3 --max-age 24h --slo 'p99<100ms' --out $$out && \
 	  $(TIDEGATE) capacity --nodes 3 --cores 4 --disk gp3 --replicas 3 --publishers 20 --size 8KiB --slo 'p99<100ms' --out $$out && \
 	  $(TIDEGATE) sim example:rust-window-of-one --out $$out && \
-	  cp $$out/tune-latency.svg docs/images/tune.svg && \
+	  cp $$out/tune-latency-map.svg docs/images/tune.svg && \
 	  cp $$out/plan-latency.svg docs/images/plan.svg && \
 	  cp $$out/capacity-latency.svg docs/images/capacity.svg && \
-	  grep -zoP '(?s)<svg .*?</svg>\n' $$out/report.html | tr -d '\0' > docs/images/stall.svg
+	  grep -zoP '(?s)<svg .*?</svg>\n' $$out/report.html | tr -d '\0' | sed '1s/style="/&background:white;/' > docs/images/stall.svg
 
 .PHONY: soak-pulsar
 soak: soak-pulsar

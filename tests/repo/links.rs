@@ -70,8 +70,17 @@ fn links_resolve() {
     let nested =
         ["docs", "crates", "tests", "examples", "results"].map(|folder| files(folder, "md"));
     let pages = front.map(str::to_owned).into_iter().chain(nested.concat());
+    // Running an example or a command leaves other files in these folders.
+    let is_ours = |page: &String| {
+        let depth = page.matches('/').count();
+        match page.split('/').next() {
+            Some("results") => depth == 1,
+            Some("examples") => depth == 2,
+            _ => true,
+        }
+    };
     let mut broken = Vec::new();
-    for page in pages {
+    for page in pages.filter(is_ours) {
         let links = broken_links(&top().join(&page)).into_iter();
         broken.extend(links.map(|link| format!("{page}: {link}")));
     }
