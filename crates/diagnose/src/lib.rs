@@ -61,6 +61,12 @@ pub fn diagnose(mut captures: Vec<Capture<'_>>, hints: Hints) -> Result<Diagnosi
     for capture in &mut captures {
         heads.push(capture.next_record()?);
     }
+    // After a log rotation, that of a quiet or stopped server is empty.
+    if let Some(first) = captures.first()
+        && captures.iter().all(|capture| capture.line_count() == 0)
+    {
+        return Err(first.empty_error());
+    }
     check_formats(&captures)?;
     let mut tracker = tracker::Tracker::new(hints);
     loop {

@@ -3,7 +3,7 @@
 //! On the wire, such a publish is an ordinary request. It counts once a stream answers it, or is known to capture its
 //! subject. nats-server does not trace the status 503 that it sends itself, so that looks like no reply at all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use schemars::JsonSchema;
@@ -71,7 +71,7 @@ pub(crate) struct PublishSummary {
     pub(crate) abandoned: u64,
     /// In flight, with no recent ack to show progress.
     pub(crate) waiting: u64,
-    /// Unanswered requests that no subscriber of the traced servers received, and no known stream captures.
+    /// Unanswered requests on subjects that neither a stream nor a service is known to answer.
     pub(crate) unidentified: u64,
 }
 
@@ -123,6 +123,8 @@ pub(crate) struct Publishes {
     destinations: BTreeMap<Subject, Destination>,
     /// The subjects for which a stream has answered, and its name.
     answered: BTreeMap<Subject, Option<Name>>,
+    /// The subjects for which something other than a stream has answered.
+    services: BTreeSet<Subject>,
     latest_ack: Option<Mark>,
     explained: Option<Explained>,
     summary: PublishSummary,
@@ -142,6 +144,7 @@ impl Publishes {
             connections: BTreeMap::new(),
             destinations: BTreeMap::new(),
             answered: BTreeMap::new(),
+            services: BTreeSet::new(),
             latest_ack: None,
             explained: None,
             summary: PublishSummary::default(),
@@ -255,7 +258,12 @@ impl Publishes {
             Answer::Unreadable if is_known || !pending.is_delivered => {
                 self.summary.totals.unreadable += 1;
             }
-            Answer::Unreadable | Answer::Error { .. } | Answer::Other => {}
+            Answer::Unreadable | Answer::Error { .. } | Answer::Other => {
+                if self.services.len() >= MAX_SUBJECTS {
+                    self.services.clear();
+                }
+                self.services.insert(pending.subject);
+            }
         }
     }
 
@@ -356,7 +364,11 @@ impl Publishes {
             if self.is_for_stream(key, &pending) {
                 self.judge(key, &pending, end, incidents);
             } else if pending.is_delivered {
-                // A service owes the reply.
+                // The subscriber may be a service that owes the reply, or only listen to a publish that no stream took.
+                let has_waited = self.left(key).is_some() || end.since(pending.mark) > PROGRESS;
+                if has_waited && !self.services.contains(&pending.subject) {
+                    self.summary.unidentified += 1;
+                }
             } else if pending.destination == Destination::Nowhere && !is_clustered {
                 self.summary.totals.unanswered += 1;
                 let suspicion = inferred(pending.mark, NO_RESPONDERS, Confidence::Likely);

@@ -75,11 +75,11 @@ impl Export {
     }
 }
 
-/// Whether a line starts like JSON, as opposed to `[PID]` or `[#1]`.
+/// Whether a line starts like JSON, as opposed to `[PID]`, `[#1]` or TOML's `[[table]]`.
 pub(super) fn is_json(line: &[u8]) -> bool {
     matches!(
         line.trim_ascii_start(),
-        [b'{', ..] | [b'[', b'{' | b'"' | b'[', ..]
+        [b'{', ..] | [b'[', b'{' | b'"', ..] | [b'[', b'[', b'"' | b'{' | b'0'..=b'9', ..]
     )
 }
 

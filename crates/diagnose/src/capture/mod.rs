@@ -377,6 +377,11 @@ impl<'a> Capture<'a> {
         self.source.lines.number
     }
 
+    /// The error for an empty capture that has no other beside it.
+    pub(crate) fn empty_error(&self) -> CaptureError {
+        self.refusal(None, "is empty")
+    }
+
     pub(crate) const fn has_routes(&self) -> bool {
         self.server_log.has_routes
     }
@@ -473,7 +478,7 @@ impl<'a> Capture<'a> {
     /// Refuses input that would otherwise pass for a capture without traffic, or give a wrong history.
     fn check_whole(&self) -> Result<(), CaptureError> {
         if self.line_count() == 0 {
-            return Err(self.refusal(None, "is empty"));
+            return Ok(());
         }
         if self.format.is_none() {
             return Err(self.unknown_format());

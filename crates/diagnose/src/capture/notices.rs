@@ -141,7 +141,12 @@ fn of_client(peer: Peer, account: Option<Name>, text: &[u8], level: Level) -> Op
     // A denial leaves the connection open, so it concerns only the subject that it names.
     let subject = quoted?;
     let scope = if find(words, b"Subscription").is_some() {
-        Scope::Batch(frames::inbox(subject)?.in_account(account))
+        let Some(batch) = frames::inbox(subject) else {
+            // Requests, and with them sync and async publishes, get their replies on such a subscription.
+            let is_inbox = subject.starts_with(b"_INBOX");
+            return is_inbox.then(|| Entry::Report(Report::suggestive(statement, connection)));
+        };
+        Scope::Batch(batch.in_account(account))
     } else if find(words, b"Reply").is_some() {
         Scope::Batch(frames::subject(subject)?.batch.in_account(account))
     } else {

@@ -545,6 +545,13 @@ impl Builder {
             (self.doubts(captures, has_replies), self.notes(captures))
         };
         doubts.extend(publishes::doubts(&self.publishes, has_batches));
+        let empty = captures.iter().filter(|capture| capture.line_count() == 0);
+        notes.extend(empty.map(|capture| {
+            format!(
+                "{} is empty, so nothing is known about its server.",
+                capture.name
+            )
+        }));
         notes.extend(publishes::notes(&self.publishes, has_batches));
         self.findings.sort_by_key(|finding| finding.order);
         self.findings

@@ -79,7 +79,8 @@ pub(super) fn notes(summary: &PublishSummary, has_batches: bool) -> Vec<String> 
 fn unidentified(summary: &PublishSummary) -> Option<String> {
     (summary.unidentified > 0).then(|| {
         format!(
-            "Requests without a reply or a known stream: {}. If they are publishes, the client probably received status 503 \
+            "Requests without a reply or a known stream: {}. If they are publishes, no stream may have captured them. \
+             The client then timed out if anyone else subscribes to the subject, and otherwise received status 503 \
              (no responders), which nats-server does not log. Run `nats stream info` during the capture, which shows a stream's subjects.",
             count(summary.unidentified)
         )

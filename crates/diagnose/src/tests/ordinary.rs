@@ -269,3 +269,24 @@ fn causes_precede_their_consequences() {
         }
     }
 }
+
+#[test]
+fn a_denied_inbox_is_a_finding() {
+    let denial = |subject: &str| {
+        let line = format!(
+            "[ERR] 127.0.0.1:1 - cid:7 - \"$G/user:w\" - Subscription Violation - Subject \"{subject}\", SID 1"
+        );
+        causes(&log(&[(1, &line)]))
+    };
+    for inbox in ["_INBOX.abc.*", "_INBOX.abc", "_INBOX_app.abc.>"] {
+        assert_eq!(denial(inbox), ["permission-denied"], "{inbox}");
+    }
+    assert!(denial("orders.new").is_empty());
+}
+
+#[test]
+fn an_empty_log_beside_others_gets_a_note() {
+    let (report, text) = report_all(&[String::new(), log(&[(1, DROP)])]);
+    assert_eq!(report["findings"][0]["cause"], "ingest-queue-full");
+    assert!(text.contains("is empty, so nothing is known"), "{text}");
+}

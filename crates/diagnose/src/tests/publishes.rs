@@ -116,9 +116,22 @@ fn requests_to_services_are_not_publishes() {
             (&json!("inconclusive"), &json!(null)),
             "{reply}"
         );
+        let second_unanswered = format!("{}{request}{answer}{request}{MUCH_LATER}", read(HEALTHY));
+        assert_eq!(report(&second_unanswered)["verdict"], "healthy", "{reply}");
     }
-    let unanswered = report(&format!("{}{request}{MUCH_LATER}", read(HEALTHY)));
-    assert_eq!(unanswered["verdict"], "healthy");
+}
+
+#[test]
+fn a_subscriber_that_never_replies_is_not_known_to_be_a_service() {
+    let request =
+        "[TRC] a:1 - cid:1 - <<- [PUB other r.1 0]\n[TRC] a:2 - cid:2 - ->> [MSG other 1 r.1 0]\n";
+    let report = report(&format!("{}{request}{MUCH_LATER}", read(HEALTHY)));
+    assert_eq!(report["verdict"], "inconclusive");
+    let notes = report["notes"].to_string();
+    assert!(
+        notes.contains("without a reply or a known stream: 1."),
+        "{notes}"
+    );
 }
 
 #[test]

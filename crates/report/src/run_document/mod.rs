@@ -21,7 +21,7 @@ use crate::{RunLane, RunReport, RunResult, World, api, consumers, usage, verdict
 const MAX_EVENTS: usize = 20;
 /// The maximum number of lost ranges listed.
 const MAX_LOST_RANGES: usize = 20;
-/// A run that is explained by a diagram gets charts only from this many messages.
+/// A run that is explained by a diagram gets charts, and latencies in its summary, only from this many messages.
 const MIN_CHARTED_MESSAGES: u64 = 100;
 /// Groups whose rates are all within this fraction of an equal share of the total need no table.
 const SIMILAR_RATES: f64 = 0.05;
@@ -66,7 +66,8 @@ impl RunReport {
         if let Some(diagram) = &self.diagram {
             document.push(Block::Diagram(diagram.clone()));
         }
-        if self.diagram.is_none() || self.totals.published >= MIN_CHARTED_MESSAGES {
+        let is_measured = self.diagram.is_none() || self.totals.published >= MIN_CHARTED_MESSAGES;
+        if is_measured {
             document.push_detail(Block::Cards(cards(self)));
             document.push_charts(chart::of_report(self));
         }
@@ -76,7 +77,11 @@ impl RunReport {
         timeline(self, &mut document);
         document.push_section("Totals", Block::facts(rows::total_rows(self)));
         document.push(group_rates(self));
-        document.push_section("Latency", latencies(self));
+        if is_measured {
+            document.push_section("Latency", latencies(self));
+        } else {
+            document.push_detail(latencies(self).folded());
+        }
         document.push_detail(group_latencies(self).folded());
         document.push(api_latencies(self));
         document.push(usage::table("Utilisation", &self.details.nodes));

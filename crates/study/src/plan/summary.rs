@@ -282,7 +282,7 @@ impl Design {
         let consumed = self.end_to_end_p99_ns.map(crate::document::nanoseconds);
         let consumed = consumed.map(|p99| format!(", and {p99} until a consumer has the message"));
         Some(format!(
-            "Time until stored: p99 up to {stored} with all nodes up{}. Response time adds the wait for the flow ack.",
+            "Time until stored: p99 up to {stored} with all nodes up{}. Response time adds the wait for the ack.",
             consumed.unwrap_or_default()
         ))
     }

@@ -198,13 +198,7 @@ impl Plan {
             average.map(|p99| format!("{} at {}", nanoseconds(p99), best.quiet_rate_name));
         let figures: Vec<String> = [degraded, healthy, average].into_iter().flatten().collect();
         let figures = figures.join(", ");
-        let slo = self
-            .header
-            .slo
-            .as_ref()
-            .map(|slo| format!("; the SLO is {slo}"));
-        let slo = slo.unwrap_or_default();
-        (!figures.is_empty()).then(|| format!("Latency: p99 up to {figures}{slo}."))
+        (!figures.is_empty()).then(|| format!("Response time: p99 up to {figures}."))
     }
 
     fn min_rate(&self) -> Option<String> {
@@ -227,9 +221,9 @@ impl Plan {
             Some(next) => format!("but not at {}", rate(next)),
             None => "the highest rate tried".to_owned(),
         };
-        let subject = match self.header.slo {
-            Some(_) => "SLO holds",
-            None => "publishers keep up",
+        let subject = match &self.header.slo {
+            Some(slo) => format!("SLO {slo} holds"),
+            None => "publishers keep up".to_owned(),
         };
         let failure = self.failure().map(|failure| format!(" with {failure}"));
         format!(
