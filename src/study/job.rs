@@ -124,6 +124,7 @@ impl Job {
         let scenario = trial.scenario.for_world(RunsIn::Sim)?;
         // Only here can an error name the file and line.
         scenario.check_simulatable(scenario.config.lane())?;
+        let slo = trial.slo.as_ref().unwrap_or(slo);
         Ok(Self::Trial {
             scenario: Box::new(scenario.portable()?),
             seed: trial.seed,

@@ -14,7 +14,7 @@ use tidegate_scenario::RunsIn;
 use tidegate_study::capacity::Capacity;
 use tidegate_study::sweep::Sweep;
 use tidegate_study::tune::Tuning;
-use tidegate_study::{Evaluator, Study, StudyError, Vary};
+use tidegate_study::{Evaluator, Study, StudyError, Vary, with_study_defaults};
 
 pub(crate) use self::calibrate::local_servers;
 pub use self::calibrate::{CalibrateOptions, CalibrationSource, calibrate};
@@ -50,7 +50,7 @@ pub(crate) fn tune(
             "TuneOptions::confirm needs Target::Live".to_owned(),
         ));
     }
-    let simulated = prepare(scenario, RunsIn::Sim, &[])?;
+    let simulated = with_study_defaults(scenario, RunsIn::Sim, &[])?;
     let lenient = Common {
         strict: false,
         ..common.clone()
@@ -58,6 +58,9 @@ pub(crate) fn tune(
     run_study(scenario, target, &common, &[], |live| {
         let mut runner = StudyRunner::new(Target::Simulator, &lenient);
         let mut simulator = Evaluator::new(&simulated, &mut runner, None, String::new())?;
+        if let Some(command_line) = common.command_line {
+            simulator.set_command_line(command_line);
+        }
         tidegate_study::tune::confirm(&mut simulator, live, margin)
     })
 }
@@ -102,7 +105,7 @@ fn run_study<F: Study>(
         Target::Simulator => RunsIn::Sim,
         Target::Live(_) => RunsIn::Live,
     };
-    let scenario = prepare(scenario, world, dimensions)?;
+    let scenario = with_study_defaults(scenario, world, dimensions)?;
     let mut runner = StudyRunner::new(target, options);
     let mut evaluator = Evaluator::new(
         &scenario,
@@ -111,6 +114,9 @@ fn run_study<F: Study>(
         options.replay.clone(),
     )
     .map_err(error_of)?;
+    if let Some(command_line) = options.command_line {
+        evaluator.set_command_line(command_line);
+    }
     if let Some(folder) = &options.journal {
         evaluator.resume_from(folder).map_err(error_of)?;
     }
@@ -125,28 +131,6 @@ fn run_study<F: Study>(
         report.document.remove_journal();
     }
     Ok(report)
-}
-
-/// The scenario for `world`, with the defaults that differ in a study.
-fn prepare(scenario: &Spec, world: RunsIn, dimensions: &[Vary]) -> Result<Spec, Error> {
-    let mut scenario = scenario.for_world(world)?;
-    // Several streams default to the reference even in format 1, and all points need the same timing.
-    if world == RunsIn::Sim
-        && dimensions.iter().any(Vary::varies_streams)
-        && scenario.config.calibration.is_none()
-    {
-        scenario.apply_set(&["calibration=reference"])?;
-    }
-    // A short run would fit into the page cache, and so report a rate that the disks cannot sustain.
-    let cluster = scenario.config.cluster.as_ref();
-    let is_undecided = cluster.map_or_else(
-        || dimensions.iter().any(Vary::varies_cluster),
-        |cluster| cluster.page_cache_full.is_none(),
-    );
-    if world == RunsIn::Sim && is_undecided {
-        scenario.apply_set(&["cluster.page_cache_full=true"])?;
-    }
-    Ok(scenario)
 }
 
 pub(crate) fn error_of(error: StudyError) -> Error {

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use tidegate_control::Coordinator;
-use tidegate_study::Vary;
 use tidegate_study::tune::Margin;
+use tidegate_study::{CommandLine, Vary};
 
 use super::worker_pool;
 use crate::Cancel;
@@ -19,6 +19,8 @@ pub(crate) struct Common<'a> {
     pub(crate) log: fn(&str),
     /// The command that repeats the study.
     pub(crate) replay: String,
+    /// The files and flags of that command. A library call has none.
+    pub(crate) command_line: Option<&'a dyn CommandLine>,
     /// Runs the simulations instead of local threads.
     pub(crate) coordinator: Option<&'a Coordinator>,
     pub(crate) watcher: Option<&'a dyn Watcher>,
@@ -54,6 +56,7 @@ impl Default for Common<'_> {
             cancel: Cancel::default(),
             log: |_| {},
             replay: String::new(),
+            command_line: None,
             coordinator: None,
             watcher: None,
             journal: None,

@@ -1,11 +1,11 @@
 //! `tune` over many workloads, and its options.
 
 use tidegate_scenario::RunsIn;
-use tidegate_study::Vary;
 use tidegate_study::regret::{Regrets, Request, Suite};
+use tidegate_study::{Vary, with_study_defaults};
 
 use super::options::{common_options, journal_option};
-use super::{Common, StudyReport, prepare, run_study};
+use super::{Common, StudyReport, run_study};
 use crate::{Error, Target};
 use tidegate_scenario::Spec;
 
@@ -18,7 +18,7 @@ pub(crate) fn tune_many(
     let dimensions = &request.dimensions;
     let prepared = scenarios
         .iter()
-        .map(|one| prepare(one, RunsIn::Sim, dimensions));
+        .map(|one| with_study_defaults(one, RunsIn::Sim, dimensions));
     let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
     let first = prepared.first();
     let first = first.ok_or_else(|| Error::Refused("tune_many needs a scenario".to_owned()))?;

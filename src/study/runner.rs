@@ -167,7 +167,7 @@ impl Runner for StudyRunner<'_> {
                 .log(log);
             match crate::run::run_report(&trial.scenario, target, options) {
                 _ if cancel.is_cancelled() => Err(StudyError::Cancelled),
-                Ok(result) => Ok(Sample::of(&result, slo)),
+                Ok(result) => Ok(Sample::of(&result, trial.slo.as_ref().unwrap_or(slo))),
                 Err(Error::Input(error)) => Err(error.into()),
                 Err(Error::Refused(message)) => Err(StudyError::Usage(message)),
                 Err(error) => Err(StudyError::Environment(error.to_string())),

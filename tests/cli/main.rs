@@ -57,6 +57,7 @@ mod served;
 mod signals;
 mod sim;
 mod study;
+mod study_load;
 mod subjects;
 mod switch;
 mod unattended;

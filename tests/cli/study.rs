@@ -306,10 +306,8 @@ fn bad_input_is_refused_before_anything_runs() {
         ("capacity --slo p99<50", "50ms"),
         ("capacity --vary publishers=1..100", "limit"),
         ("capacity --set publishers.0.client=publish", "acks"),
-        (
-            "tune --set publishers.0.client=jetstream-async",
-            "fast ingest",
-        ),
+        ("tune --client atomic", "no window to tune"),
+        ("sweep --vary expect.lost=0,1", "only slo and errors"),
     ] {
         let sandbox = Sandbox::new();
         let done = sandbox.run(&words(command)).expect(2);

@@ -25,6 +25,17 @@ pub(crate) const CONCLUSIVE_SEEDS: usize = 30;
 /// probability of 96 % after four runs, and of 99 % after twelve.
 const DEVIATIONS: f64 = 3.0;
 
+/// The fewest fresh seeds that confirm an answer. A load is erratic if a rare event can decide a run.
+pub(crate) const fn fewest_seeds(is_live: bool, is_erratic: bool) -> usize {
+    if is_live {
+        FRESH_LIVE_RUNS
+    } else if is_erratic {
+        FRESH_SEEDS_WITH_FAULTS
+    } else {
+        FRESH_SEEDS
+    }
+}
+
 /// What the runs of one candidate answer show.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Confirmation {

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use tidegate_core::diagram::Diagram;
 use tidegate_report::chart::{Caption, Chart, ChartError};
 pub(crate) use tidegate_report::document::Table;
-use tidegate_report::document::{self, Banner, Block, Line, Tone};
+use tidegate_report::document::{self, Banner, Block, Line, Text, Tone};
 use tidegate_report::text::{count, duration, short};
 use tidegate_report::{Column, World};
 
@@ -49,6 +49,8 @@ pub struct Document {
     /// The charts.
     pub charts: Vec<Chart>,
     pub(crate) details: Vec<String>,
+    /// The `sim` command that repeats the runs behind the answer.
+    pub(crate) sim_command: Option<String>,
     pub(crate) tiles: Vec<(String, String)>,
     pub(crate) diagram: Option<Diagram>,
     pub(crate) tables: Vec<Table>,
@@ -70,6 +72,7 @@ impl Document {
             warnings: Vec::new(),
             charts: Vec::new(),
             details: Vec::new(),
+            sim_command: None,
             tiles: Vec::new(),
             diagram: None,
             tables: Vec::new(),
@@ -131,6 +134,10 @@ impl Document {
         }
         for table in &self.appendix {
             document.push_detail(table.clone().folded());
+        }
+        if let Some(command) = &self.sim_command {
+            let line = Line::labelled(Tone::Plain, "check", Text::code(command.as_str()));
+            document.push(vec![line]);
         }
         let (method, caveats): (Vec<String>, Vec<String>) = self
             .notes()

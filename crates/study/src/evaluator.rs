@@ -11,18 +11,21 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tidegate_report::World;
-use tidegate_scenario::{InputError, LiveServers, Slo, Spec};
+use tidegate_scenario::{InputError, LiveServers, RunsIn, Slo, Spec};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::header::Header;
 use crate::journal::Journal;
-use crate::{Forecast, Runner, Sample, StudyError, Trial};
+use crate::vary::Variants;
+use crate::{CommandLine, Forecast, Runner, Sample, StudyError, Trial};
 
 /// The scenario of a study, and the runs that have been made for it.
 #[non_exhaustive]
 pub struct Evaluator<'a> {
     pub(crate) scenario: &'a Spec,
     pub(crate) runner: &'a mut dyn Runner,
+    /// `None` for a library call.
+    pub(crate) command_line: Option<&'a dyn CommandLine>,
     pub(crate) slo: Slo,
     pub(crate) repeats: Option<usize>,
     pub(crate) header: Header,
@@ -75,14 +78,13 @@ impl<'a> Evaluator<'a> {
         repeats: Option<usize>,
         replay: String,
     ) -> Result<Self, StudyError> {
-        let config = &scenario.config;
-        let slo = config.expect.slo.as_deref().map(str::parse::<Slo>);
-        let slo = slo.transpose().map_err(StudyError::Usage)?;
+        let slo = slo_of(scenario)?;
         let world = runner.servers().map_or(World::Sim, |_| World::Live);
         let header = Header::new(world, scenario, slo.as_ref(), replay);
         let mut evaluator = Self {
             scenario,
             runner,
+            command_line: None,
             slo: slo.unwrap_or_default(),
             repeats,
             header,
@@ -96,6 +98,41 @@ impl<'a> Evaluator<'a> {
         evaluator.check(scenario)?;
         evaluator.add_notes(scenario);
         Ok(evaluator)
+    }
+
+    /// Takes the first seed, and the variants of the scenario, from the command that started the study.
+    pub fn set_command_line(&mut self, command_line: &'a dyn CommandLine) {
+        self.command_line = Some(command_line);
+        self.header.seed = self.seed_of(self.scenario, 0);
+    }
+
+    /// The seed of the first repeat, if it is not the scenario's own.
+    pub(crate) fn first_seed(&self) -> Option<u64> {
+        self.command_line?.seed()
+    }
+
+    /// The seed with which a repeat of `scenario` runs.
+    pub(crate) fn seed_of(&self, scenario: &Spec, repeat: usize) -> u64 {
+        let first = self.first_seed().unwrap_or(scenario.config.seed);
+        first.wrapping_add(repeat as u64)
+    }
+
+    /// The variants of `base`, which is the scenario with the index `file` among those of the study.
+    pub(crate) fn variants<'b>(&self, base: &'b Spec, file: usize) -> Variants<'b>
+    where
+        'a: 'b,
+    {
+        let world = if self.is_live() {
+            RunsIn::Live
+        } else {
+            RunsIn::Sim
+        };
+        Variants {
+            base,
+            file,
+            world,
+            command_line: self.command_line,
+        }
     }
 
     /// Records finished simulations in `folder`, and takes over those of an interrupted attempt at the same study.
@@ -133,10 +170,16 @@ impl<'a> Evaluator<'a> {
             .chain(warnings.map(|warning| format!("warning {warning}")))
             .chain(scenario.notes(servers));
         for note in notes {
-            let note = format!("{}{}.", note[..1].to_uppercase(), &note[1..]);
-            if !self.header.notes.contains(&note) {
-                self.header.notes.push(note);
-            }
+            self.header.note_once(&note);
+        }
+    }
+
+    /// Names the keys of a variant that the simulator ignores, so that equal results are not taken for a finding.
+    pub(crate) fn note_ignored_keys(&mut self, variant: &Spec) {
+        if !self.is_live()
+            && let Some(note) = variant.config.ignored_by_simulator()
+        {
+            self.header.note_once(&note);
         }
     }
 
@@ -215,6 +258,8 @@ impl<'a> Evaluator<'a> {
         trials: &[Trial],
         mut take: impl FnMut(usize, Sample),
     ) -> Result<(), StudyError> {
+        let seeded = |trial: &Trial| trial.clone().seeded_from(self.first_seed());
+        let trials: Vec<Trial> = trials.iter().map(seeded).collect();
         if self.is_live() {
             let trial = |index: usize| Ok(trials[index].clone());
             return self
@@ -226,7 +271,7 @@ impl<'a> Evaluator<'a> {
                 });
         }
         let keys: Vec<RunKey> = trials.iter().map(|trial| RunKey::of(trial, slo)).collect();
-        let outcome = self.simulate_missing(slo, trials, &keys);
+        let outcome = self.simulate_missing(slo, &trials, &keys);
         let finished = keys.iter().map_while(|key| self.cache.get(key));
         for (index, sample) in finished.enumerate() {
             take(index, sample.clone());
@@ -285,6 +330,12 @@ impl<'a> Evaluator<'a> {
         }
         Ok(self.header.clone())
     }
+}
+
+/// The objectives of a scenario, if it has any.
+pub(crate) fn slo_of(scenario: &Spec) -> Result<Option<Slo>, StudyError> {
+    let slo = scenario.config.expect.slo.as_deref().map(str::parse);
+    slo.transpose().map_err(StudyError::Usage)
 }
 
 fn count_run(header: &mut Header, errors: &mut BTreeMap<u16, usize>, sample: &Sample) {

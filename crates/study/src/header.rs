@@ -94,6 +94,23 @@ impl Header {
         self.notes.push(note);
     }
 
+    /// Adds a clause as a sentence, unless the notes have it already.
+    pub(crate) fn note_once(&mut self, clause: &str) {
+        let note = format!("{}{}.", clause[..1].to_uppercase(), &clause[1..]);
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
+    }
+
+    /// Says that the publishers of `studied` go on after a fault has ended their batch, if those of `written` do not.
+    pub(crate) fn note_restarts(&mut self, written: &Spec, studied: &Spec) {
+        if let Some(flags) = workload::restart_flags(&written.config, &studied.config) {
+            self.note_once(&format!(
+                "publishers are assumed to start a new batch after a failed one; `sim` runs that load with {flags}"
+            ));
+        }
+    }
+
     /// Says how long each run lasts. Without a warm-up, that is a caveat.
     pub(crate) fn note_run_length(&mut self, config: &Config) {
         let Some(length) = workload::length(config) else {

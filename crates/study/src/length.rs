@@ -1,7 +1,7 @@
 //! Bounds the messages of a simulated run, so that a study of a large cluster costs no more than one of a small one.
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::Spec;
+use tidegate_scenario::{Discard, Spec};
 
 use crate::{Evaluator, Sample, StudyError, workload};
 
@@ -9,6 +9,14 @@ use crate::{Evaluator, Sample, StudyError, workload};
 const MAX_MESSAGES: f64 = 600_000.0;
 /// A message takes about three times as long to simulate on the nodes of a `[cluster]`.
 const MAX_CLUSTER_MESSAGES: f64 = 200_000.0;
+/// With fewer random arrivals, a few clusters of them decide the p99. It then scatters so much between seeds that only
+/// a rate far below the limit is confirmed.
+const FEW_MESSAGES: f64 = 5_000.0;
+/// A run with so few is lengthened to this many messages, or to this many bytes, which take about as long to simulate.
+const PERCENTILE_MESSAGES: f64 = 30_000.0;
+const PERCENTILE_BYTES: f64 = 32e6;
+/// However slow a load is, it is not lengthened beyond this for its percentiles.
+const MAX_PERCENTILE_LENGTH: Time = Time::from_secs(300);
 const MIN_LENGTH: Time = Time::from_millis(200);
 const PILOT_LENGTH: Time = Time::from_millis(50);
 const SATURATED_LENGTH: Time = Time::from_secs(1);
@@ -78,6 +86,38 @@ impl RunLength {
     /// The scenario with a length in time. One that tidegate chooses is bounded.
     pub(crate) fn timed(self, scenario: &Spec) -> Spec {
         workload::timed(scenario, self.rate.map(|_| self.longest()))
+    }
+
+    /// Like [`Self::timed`], for runs near the limit. A simulation with too few messages for its SLO lasts longer, up to
+    /// its own `stop`.
+    pub(crate) fn near_limit(self, scenario: &Spec) -> Spec {
+        let timed = self.timed(scenario);
+        // Longer runs would fill such a stream sooner, and so make the answer depend on their length.
+        let may_lengthen = workload::has_random_latency(scenario)
+            && scenario.config.stream.discard != Discard::New
+            && workload::is_steady(scenario)
+            && !workload::has_given_length(scenario);
+        let Some(rate) = self.rate.filter(|_| may_lengthen) else {
+            return timed;
+        };
+        let seconds = workload::length(&timed.config).map_or(0.0, Time::as_secs_f64);
+        if rate * seconds >= FEW_MESSAGES {
+            return timed;
+        }
+        let payloads = scenario
+            .config
+            .publishers
+            .iter()
+            .map(workload::mean_payload);
+        let messages = PERCENTILE_MESSAGES.min(PERCENTILE_BYTES / payloads.fold(1.0, f64::max));
+        let enough = workload::seconds((messages / rate).floor());
+        let own = workload::length(&scenario.config).unwrap_or(Time::NEVER);
+        let length = enough.min(own).min(MAX_PERCENTILE_LENGTH);
+        if Some(length) > workload::length(&timed.config) {
+            workload::lasting(scenario, length)
+        } else {
+            timed
+        }
     }
 
     /// The scenario as a closed loop, which is not much longer than it needs to be to measure its throughput.

@@ -6,7 +6,9 @@
 mod bisect;
 pub mod calibrate;
 pub mod capacity;
+mod command_line;
 mod confirmation;
+mod defaults;
 mod document;
 mod estimate;
 mod evaluator;
@@ -22,12 +24,15 @@ mod protocol;
 pub mod regret;
 mod runner;
 mod sample;
+mod sim_command;
 pub mod sweep;
 pub mod tune;
 mod vary;
 mod warning;
 mod workload;
 
+pub use command_line::{CommandLine, FlagChanges};
+pub use defaults::with_study_defaults;
 pub use document::{Document, Study};
 pub use evaluator::Evaluator;
 pub use protocol::ProtocolRun;

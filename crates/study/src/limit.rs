@@ -6,12 +6,11 @@
 //! of every run that failed.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use tidegate_scenario::Spec;
 
-use crate::confirmation::{
-    CONCLUSIVE_SEEDS, Confirmation, FRESH_LIVE_RUNS, FRESH_SEEDS, FRESH_SEEDS_WITH_FAULTS,
-};
+use crate::confirmation::{CONCLUSIVE_SEEDS, Confirmation, FRESH_SEEDS, fewest_seeds};
 use crate::sample::Status;
 use crate::{Evaluator, Sample, StudyError, Trial, bisect, workload};
 
@@ -40,8 +39,8 @@ pub(crate) struct LimitSearch {
     /// Whether a long run must pass too.
     pub(crate) long_run: bool,
     pub(crate) guard_band: bool,
-    /// Whether faults strike while the load runs.
-    pub(crate) has_faults: bool,
+    /// Whether a rare event can decide a run: faults strike while the load runs, or it has few random arrivals.
+    pub(crate) is_erratic: bool,
     /// Above this value it does not matter why a run fails, so it may [stop early](Trial::stopping_early).
     pub(crate) stop_early_above: f64,
 }
@@ -61,6 +60,8 @@ pub(crate) struct ConfirmedLimit {
     pub(crate) unguarded: f64,
     /// The runs that confirmed `value`.
     pub(crate) samples: Vec<Sample>,
+    /// Their repeat indices.
+    pub(crate) repeats: Range<usize>,
 }
 
 /// Builds the scenario of a check.
@@ -77,7 +78,7 @@ impl LimitSearch {
             screening_seeds: 0,
             long_run: false,
             guard_band: false,
-            has_faults: workload::has_disruptions(&scenario.config),
+            is_erratic: workload::has_disruptions(&scenario.config),
             stop_early_above: f64::INFINITY,
         }
     }
@@ -106,7 +107,7 @@ impl LimitSearch {
             (true, false) => 1.0,
         };
         let mut value = self.printable(self.safer(unguarded, guard_steps));
-        let mut seeds = runs.fewest_seeds(self.has_faults);
+        let mut seeds = fewest_seeds(runs.evaluator.is_live(), self.is_erratic);
         // One more step usually ends a marginal result, and costs fewer runs than a conclusive number of seeds.
         let mut may_step_aside = self.guard_band;
         let mut steps = 1.0;
@@ -118,6 +119,7 @@ impl LimitSearch {
                     return Ok(Some(ConfirmedLimit {
                         value,
                         unguarded,
+                        repeats: runs.next_repeat - attempt.samples.len()..runs.next_repeat,
                         samples: attempt.samples,
                     }));
                 }
@@ -250,16 +252,6 @@ impl Runs<'_, '_> {
         repeats.map(check).collect()
     }
 
-    fn fewest_seeds(&self, has_faults: bool) -> usize {
-        if self.evaluator.is_live() {
-            FRESH_LIVE_RUNS
-        } else if has_faults {
-            FRESH_SEEDS_WITH_FAULTS
-        } else {
-            FRESH_SEEDS
-        }
-    }
-
     /// Runs `seeds` fresh seeds, a few at a time so that a failure ends the attempt early. With `settle`, further seeds
     /// are added for as long as the result is marginal.
     fn confirm(&mut self, value: f64, seeds: usize, settle: bool) -> Result<Attempt, StudyError> {
@@ -376,7 +368,7 @@ mod tests {
         screening_seeds: 4,
         long_run: true,
         guard_band: true,
-        has_faults: false,
+        is_erratic: false,
         stop_early_above: 0.0,
     };
 

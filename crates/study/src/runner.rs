@@ -33,6 +33,9 @@ pub struct Trial {
     pub seed: u64,
     /// If set, a simulation may stop once it has exceeded this budget.
     pub latency_budget: Option<LatencyBudget>,
+    /// The objectives of this run, if they differ from those of the runs that it is executed with.
+    pub slo: Option<Slo>,
+    repeat: usize,
 }
 
 impl Trial {
@@ -43,7 +46,17 @@ impl Trial {
             scenario,
             seed,
             latency_budget: None,
+            slo: None,
+            repeat,
         }
+    }
+
+    /// Counts the repeats from `first_seed`, if there is one, instead of from the scenario's seed.
+    pub(crate) fn seeded_from(mut self, first_seed: Option<u64>) -> Self {
+        if let Some(first_seed) = first_seed {
+            self.seed = first_seed.wrapping_add(self.repeat as u64);
+        }
+        self
     }
 
     /// Lets a simulation stop as soon as it can no longer meet the latency objective of `slo`. It then fails as the

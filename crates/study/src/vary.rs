@@ -9,9 +9,9 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Count, Span};
 use tidegate_observe::measure::rounded;
 use tidegate_report::chart::{Scale, Unit};
-use tidegate_scenario::{Arrival, InputError, Spec, redact_setting};
+use tidegate_scenario::{Arrival, InputError, RunsIn, Spec, redact_setting};
 
-use crate::{StudyError, workload};
+use crate::{CommandLine, FlagChanges, StudyError, with_study_defaults};
 
 pub(crate) const MAX_VALUES: usize = 100_000;
 
@@ -130,51 +130,92 @@ pub(crate) fn combinations(dimensions: &[Vary]) -> impl Iterator<Item = Vec<usiz
     (0..count_combinations(dimensions)).map(|point| indices(dimensions, point))
 }
 
-/// The scenario with one value of each dimension.
+/// Builds the variants of one scenario of a study.
+#[derive(Clone, Copy)]
+pub(crate) struct Variants<'a> {
+    pub(crate) base: &'a Spec,
+    /// The index of that scenario on the command line.
+    pub(crate) file: usize,
+    pub(crate) world: RunsIn,
+    pub(crate) command_line: Option<&'a dyn CommandLine>,
+}
+
+impl Variants<'_> {
+    /// The scenario with one value of each dimension. It is what `sim` or `live` runs with those flags and overrides.
+    pub(crate) fn at(self, dimensions: &[Vary], indices: &[usize]) -> Result<Spec, InputError> {
+        let Some(command_line) = self.command_line.filter(|_| !dimensions.is_empty()) else {
+            return variant(self.base, dimensions, indices);
+        };
+        let load = || {
+            let scenario = command_line.load(self.file, &changes(dimensions, indices)?)?;
+            with_study_defaults(&scenario, self.world, dimensions)
+        };
+        load().map_err(|error| blame(error, self.base, dimensions, indices))
+    }
+}
+
+/// The same without a command line.
 pub(crate) fn variant(
     base: &Spec,
     dimensions: &[Vary],
     indices: &[usize],
 ) -> Result<Spec, InputError> {
-    let chosen = || {
-        dimensions
-            .iter()
-            .zip(indices)
-            .map(|(vary, index)| (vary, &vary.values[*index]))
-    };
-    let options = || {
-        chosen()
-            .map(|(vary, value)| format!(" --vary {}={value}", vary.key))
-            .collect::<String>()
-    };
-    let refuse = |key, message| InputError {
-        file: format!("{} with{}", base.file, options()),
-        line: None,
-        key,
-        message,
-    };
-    let invalid = |message| refuse(None, message);
-    let apply = |scenario: &mut Spec, overrides: &[String]| {
-        scenario
-            .apply_set(overrides)
-            .map_err(|error| refuse(error.key, error.message))
-    };
+    changes(dimensions, indices)
+        .and_then(|changes| apply(base, dimensions, &changes))
+        .map_err(|error| blame(error, base, dimensions, indices))
+}
 
-    let (mut overrides, mut rate) = (Vec::new(), None);
+/// Makes an error name the values of a variant.
+fn blame(error: InputError, base: &Spec, dimensions: &[Vary], indices: &[usize]) -> InputError {
+    let mut file = format!("{} with", base.file);
     for (vary, index) in dimensions.iter().zip(indices) {
-        let value = &vary.settings[*index];
-        match vary.key.as_str() {
-            "rate" => rate = Some(value.parse::<Count>().map_err(invalid)?.get()),
-            "rtt" => overrides.push(format!(
-                "{}={}ns",
-                vary.path(),
-                value.parse::<Span>().map_err(invalid)?.0.as_nanos() / 2
-            )),
-            _ => overrides.push(format!("{}={value}", vary.path())),
+        file.push_str(" --vary ");
+        file.push_str(&[vary.key.as_str(), &vary.values[*index]].join("="));
+    }
+    InputError {
+        file,
+        line: None,
+        ..error
+    }
+}
+
+/// An error in a value, for [`blame`] to attribute.
+const fn invalid(message: String) -> InputError {
+    InputError {
+        file: String::new(),
+        line: None,
+        key: None,
+        message,
+    }
+}
+
+/// The flags that one value of each dimension stands for.
+fn changes(dimensions: &[Vary], indices: &[usize]) -> Result<FlagChanges, InputError> {
+    let mut changes = FlagChanges::default();
+    for (vary, index) in dimensions.iter().zip(indices) {
+        let (path, value) = (vary.path(), &vary.settings[*index]);
+        if vary.key == "rate" {
+            changes.rate = Some(value.clone());
+        } else if vary.key == "rtt" {
+            let one_way = value.parse::<Span>().map_err(invalid)?.0.as_nanos() / 2;
+            changes.set.push(format!("{path}={one_way}ns"));
+        } else if path.starts_with("expect.") && !["expect.slo", "expect.errors"].contains(&path) {
+            return Err(invalid(
+                "of the keys in [expect], only slo and errors can differ between the points of a study; use --set"
+                    .to_owned(),
+            ));
+        } else {
+            changes.set.push(format!("{path}={value}"));
         }
     }
+    Ok(changes)
+}
+
+fn apply(base: &Spec, dimensions: &[Vary], changes: &FlagChanges) -> Result<Spec, InputError> {
+    let rate = changes.rate.as_deref().map(str::parse::<Count>);
+    let rate = rate.transpose().map_err(invalid)?.map(Count::get);
     let mut scenario = base.clone();
-    apply(&mut scenario, &overrides)?;
+    scenario.apply_set(&changes.set)?;
 
     // Totals are divided among the publishers that the variant has.
     let (before, after) = (
@@ -182,8 +223,11 @@ pub(crate) fn variant(
         scenario.config.publisher_count(),
     );
     let redivide = |is_fixed: fn(&Vary) -> bool| before != after && dimensions.iter().any(is_fixed);
-    let fixed_rate =
-        workload::total_rate(&base.config).filter(|_| redivide(|vary| vary.fixed_total_rate));
+    let groups = base.config.publishers.iter();
+    let total: Option<f64> = groups
+        .map(|group| Some(group.rate_per_second? * f64::from(group.count)))
+        .sum();
+    let fixed_rate = total.filter(|_| redivide(|vary| vary.fixed_total_rate));
     let mut shares = Vec::new();
     for (index, group) in scenario.config.publishers.iter().enumerate() {
         if let Some(rate) = rate.or(fixed_rate) {
@@ -214,7 +258,7 @@ pub(crate) fn variant(
             ));
         }
     }
-    apply(&mut scenario, &shares)?;
+    scenario.apply_set(&shares)?;
     Ok(scenario)
 }
 

@@ -1,6 +1,7 @@
 //! `tidegate sweep`, `tune`, `capacity`, `plan` and `calibrate`.
 
 mod calibrate;
+mod command_line;
 mod output;
 mod plan;
 mod progress;
@@ -14,6 +15,7 @@ use tidegate_study::tune::Margin;
 use tidegate_study::{Study, Vary};
 
 pub(super) use self::calibrate::{CalibrateArguments, calibrate};
+use self::command_line::StudyCommand;
 use self::output::Output;
 pub(super) use self::plan::{PlanArguments, plan};
 use self::progress::RunsBar;
@@ -28,7 +30,6 @@ use super::workload::WorkloadArguments;
 use crate::study::Common;
 use crate::{CapacityOptions, Cluster, Error, StudyReport, SweepOptions, Target, TuneOptions};
 use tidegate_report::shell_word;
-use tidegate_scenario::LiveServers;
 use tidegate_scenario::Spec;
 
 /// The only study that both simulates and loads servers.
@@ -222,30 +223,13 @@ pub(super) fn sweep(arguments: &SweepArguments) -> Result<(), Failure> {
     study.execute("sweep", vary, |scenario, target, common, _| {
         let mut options = SweepOptions::with(common);
         for dimension in vary {
-            options = options.vary(study.with_fixed_totals(dimension));
+            options = options.vary(dimension.clone());
         }
         crate::study::sweep(scenario, target, options)
     })
 }
 
 impl StudyArguments {
-    /// `--rate` and `--messages` stay totals when the number of publishers varies.
-    fn with_fixed_totals(&self, vary: &Vary) -> Vary {
-        let is_given = |flag| self.workload.options().any(|(name, _)| name == flag);
-        vary.clone()
-            .with_fixed_totals(is_given("--rate"), is_given("--messages"))
-    }
-
-    fn load_file(
-        &self,
-        file: Option<&Path>,
-        servers: Option<LiveServers>,
-    ) -> Result<Spec, Failure> {
-        let mut scenario = self.workload.load(file, servers)?;
-        scenario.apply_set(self.seed.map(|seed| format!("seed={seed}")).as_slice())?;
-        Ok(scenario)
-    }
-
     /// Runs a study, which also receives its results folder, and writes its report.
     fn execute<F: Study>(
         &self,
@@ -258,11 +242,29 @@ impl StudyArguments {
             Option<&Path>,
         ) -> Result<StudyReport<F>, Error>,
     ) -> Result<(), Failure> {
+        self.execute_with_files(command, vary, &[], run_study)
+    }
+
+    /// The same for a study that has `others` besides its first scenario file.
+    fn execute_with_files<F: Study>(
+        &self,
+        command: &str,
+        vary: &[Vary],
+        others: &[PathBuf],
+        run_study: impl FnOnce(
+            &Spec,
+            Target<'_>,
+            Common<'_>,
+            Option<&Path>,
+        ) -> Result<StudyReport<F>, Error>,
+    ) -> Result<(), Failure> {
         let cluster = self.target.cluster()?;
         if cluster.is_some() && command != CONFIRM {
             self.workload.reject_calibration()?;
         }
-        let scenario = self.load_file(self.file.as_deref(), cluster.as_ref().map(Cluster::kind))?;
+        let servers = cluster.as_ref().map(Cluster::kind);
+        let scenario = self.workload.load(self.file.as_deref(), servers)?;
+        let command_line = StudyCommand::new(self, others.iter().map(PathBuf::as_path), servers)?;
         self.ci.check(self.file.as_slice())?;
         let interrupt = Interrupt::catch()?;
         let name = command.split_once(' ').map_or(command, |(name, _)| name);
@@ -276,6 +278,7 @@ impl StudyArguments {
             repeats: self.repeats.map(|repeats| repeats as usize),
             strict: self.strict,
             replay: self.replay(command, vary),
+            command_line: Some(&command_line),
             coordinator: coordinator.as_ref(),
             journal: output.folder().map(Path::to_path_buf),
             keep_journal: true,

@@ -141,7 +141,7 @@ pub(in crate::cli) fn plan(arguments: &mut PlanArguments) -> Result<(), Failure>
         if let Some(folder) = folder {
             options = options.folder(folder);
         }
-        crate::study::plan(&arguments.with_max_age(scenario)?, options)
+        crate::study::plan(&arguments.with_flags(scenario)?, options)
     })
 }
 
@@ -187,8 +187,12 @@ impl PlanArguments {
         Ok(options)
     }
 
-    fn with_max_age(&self, scenario: &Spec) -> Result<Spec, Error> {
+    fn with_flags(&self, scenario: &Spec) -> Result<Spec, Error> {
         let mut scenario = scenario.clone();
+        // The scenarios that a plan writes carry its seed. It has no faults that the key could move.
+        if let Some(seed) = self.study.seed {
+            scenario.apply_set(&[format!("seed={seed}")])?;
+        }
         // `--set` applies after the other flags.
         if let Some(age) = &self.max_age
             && self.study.workload.override_of("stream.max_age").is_none()

@@ -63,21 +63,26 @@ impl ManyArguments {
         let others = self
             .others
             .iter()
-            .map(|file| study.load_file(Some(file), None));
+            .map(|file| study.workload.load(Some(file), None));
         let others = others.collect::<Result<Vec<_>, _>>()?;
         study.ci.check(&[&self.others[..], &self.policy].concat())?;
-        let options = self.options(study)?;
+        let options = self.options()?;
         let files = std::iter::once(study.file.as_deref());
         let files = files.chain(self.others.iter().map(|file| Some(file.as_path())));
         let sources = files.map(source::replay).collect();
-        study.execute("tune", &self.vary, |first, _, mut common, _| {
-            common.replay += &self.replay();
-            let options = options.for_command(common, sources);
-            crate::study::tune_many(&[vec![first.clone()], others].concat(), options)
-        })
+        study.execute_with_files(
+            "tune",
+            &self.vary,
+            &self.others,
+            |first, _, mut common, _| {
+                common.replay += &self.replay();
+                let options = options.for_command(common, sources);
+                crate::study::tune_many(&[vec![first.clone()], others].concat(), options)
+            },
+        )
     }
 
-    fn options(&self, study: &StudyArguments) -> Result<TuneManyOptions<'static>, Failure> {
+    fn options(&self) -> Result<TuneManyOptions<'static>, Failure> {
         let mut options = TuneManyOptions::default()
             .by_mean(self.rank == Some(Rank::Mean))
             .weights(self.weights.clone());
@@ -85,7 +90,7 @@ impl ManyArguments {
             options = options.policy_of(load_policy(file)?);
         }
         for vary in &self.vary {
-            options = options.vary(study.with_fixed_totals(vary));
+            options = options.vary(vary.clone());
         }
         if let Some(suite) = self.suite {
             options = options.suite(suite);

@@ -14,6 +14,7 @@ use clap::Args;
 use super::Failure;
 use super::source::Source;
 use tidegate_scenario::{InputError, LiveServers, Override, Spec};
+use tidegate_study::FlagChanges;
 
 // Values stay text, so that errors and commands to reproduce a run quote them as they were typed.
 #[derive(Args, Clone, Debug, Default)]
@@ -104,6 +105,9 @@ pub(super) struct WorkloadArguments {
     /// Whether `--rate` means Poisson arrivals instead of constant ones.
     #[arg(skip)]
     pub(super) rate_is_poisson: bool,
+    /// Whether a study has changed these flags, whose notes have been printed already.
+    #[arg(skip)]
+    is_variant: bool,
     /// Number of servers, up to 64; this and the following flags describe separate machines [default: one per replica]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     nodes: Option<String>,
@@ -125,6 +129,26 @@ pub(super) struct WorkloadArguments {
 }
 
 impl WorkloadArguments {
+    /// These flags with the changes of a study.
+    pub(super) fn changed(&self, changes: &FlagChanges) -> Self {
+        let mut changed = self.clone();
+        for (flag, value) in [
+            (&mut changed.rate, &changes.rate),
+            (&mut changed.duration, &changes.duration),
+            (&mut changed.flow, &changes.flow),
+            (&mut changed.outstanding_acks, &changes.outstanding_acks),
+            (&mut changed.in_flight, &changes.in_flight),
+        ] {
+            if value.is_some() {
+                flag.clone_from(value);
+            }
+        }
+        changed.set.extend_from_slice(&changes.set);
+        changed.parsed_set = OnceLock::new();
+        changed.is_variant = true;
+        changed
+    }
+
     /// Fails if the flag is given to a command that will not simulate.
     pub(super) fn reject_calibration(&self) -> Result<(), Failure> {
         self.flag("--calibration").map_or(Ok(()), |flag| {

@@ -25,7 +25,15 @@ impl WorkloadArguments {
         servers: Option<LiveServers>,
     ) -> Result<Spec, Failure> {
         let world = servers.map_or(RunsIn::Sim, |_| RunsIn::Live);
-        let load = |overrides: &[String]| source.load(world, overrides);
+        self.resolve_with(&|overrides| source.load(world, overrides), servers)
+    }
+
+    /// Applies the flags to the scenario that `load` gives for a list of overrides.
+    pub(in crate::cli) fn resolve_with(
+        &self,
+        load: &dyn Fn(&[String]) -> Result<Spec, InputError>,
+        servers: Option<LiveServers>,
+    ) -> Result<Spec, Failure> {
         let mut overrides = self.client_overrides(load);
         overrides.extend(self.direct_overrides()?);
         let first = [&overrides[..], &self.set].concat();
@@ -240,7 +248,7 @@ impl WorkloadArguments {
             overrides.push(format!("publishers.{index}.batches={batches}"));
             total += messages * batches * u64::from(group.count);
         }
-        if total != requested {
+        if total != requested && !self.is_variant {
             print::note(&format!(
                 "{}: rounded up to {total} to divide equally among the publishers",
                 flag.label()

@@ -9,8 +9,10 @@ use tidegate_scenario::{ClientKind, ClusterSettings, Config, FaultAction, Spec};
 
 use super::nodes::{self, Limit};
 use super::search::Search;
-use crate::document::{change, nanoseconds};
+use crate::document::{change, nanoseconds, rate};
 use crate::length::RunLength;
+use crate::sample::Status;
+use crate::workload::{self, FullLoad};
 use crate::{Evaluator, Sample, StudyError, Trial};
 
 /// A resource that is busier than this is saturated.
@@ -32,11 +34,14 @@ pub(super) enum Resource {
     Network,
     /// The publishers' CPUs.
     Generator,
-    /// The consumers. Only runs on real servers name them.
+    /// The consumers.
     Consumers,
+    /// The limits of a stream with `discard = "new"`, which the whole load must fit into.
+    Stream,
 }
 
 impl Resource {
+    /// Those that closed-loop throughput depends on.
     pub(super) const ALL: [Self; 5] = [
         Self::Window,
         Self::Server,
@@ -53,6 +58,7 @@ impl Resource {
             Self::Network => "network",
             Self::Generator => "generator",
             Self::Consumers => "consumers",
+            Self::Stream => "stream",
         }
     }
 
@@ -64,6 +70,7 @@ impl Resource {
             Self::Network => "twice the bandwidth and TCP window",
             Self::Generator => "publishers twice as fast",
             Self::Consumers => "consumers twice as fast",
+            Self::Stream => "twice the stream's limits",
         }
     }
 
@@ -103,7 +110,7 @@ impl Resource {
                 let own = cluster.node.iter_mut().filter_map(|node| node.nic.as_mut());
                 own.chain([&mut cluster.nic]).for_each(|nic| nic.0 *= 2);
             }
-            Self::Window | Self::Server | Self::Generator | Self::Consumers => {}
+            Self::Window | Self::Server | Self::Generator | Self::Consumers | Self::Stream => {}
         }
     }
 
@@ -180,7 +187,13 @@ impl Resource {
                     bandwidth.0 *= 2;
                 }
             }
-            Self::Consumers => {}
+            Self::Consumers => {
+                for group in &mut config.consumers {
+                    halve(&mut [&mut group.processing_time]);
+                    group.batch = group.batch.saturating_mul(2);
+                }
+            }
+            Self::Stream => {}
             Self::Generator => {
                 if let Some(cpu) = &mut config.cpu {
                     cpu.client_threads *= 2;
@@ -204,7 +217,8 @@ pub(super) struct Bottleneck {
     pub(super) limited_by: Option<Resource>,
     /// Why it is that one.
     pub(super) evidence: Option<String>,
-    /// In the simulator, the gain from doubling each resource, largest first.
+    /// In the simulator, the gain from doubling each resource, largest first. It is empty if the consumers or the
+    /// stream's limits are the limit.
     pub(super) upgrades: Vec<Upgrade>,
     /// With `[cluster]`, the node and resource behind `limited_by`. Absent if the latency of syncs is the limit.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -212,9 +226,56 @@ pub(super) struct Bottleneck {
     /// With `[cluster]`, the rate that the disks sustain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) disk_rate_per_second: Option<f64>,
+    /// How to lift a limit of the stream.
+    #[serde(skip)]
+    pub(super) advice: Option<String>,
 }
 
 impl Bottleneck {
+    /// The stream, if the whole load would fill it at this `rate`.
+    pub(super) fn of_full_stream(load: &FullLoad, rate: f64) -> Option<Self> {
+        let problem = load.problem(rate)?;
+        Some(Self {
+            limited_by: Some(Resource::Stream),
+            evidence: Some(format!("at a higher rate {problem}")),
+            advice: Some(load.advice()),
+            ..Self::default()
+        })
+    }
+
+    /// Publishers do not wait for consumers, so closed-loop throughput never shows them as the limit. They are the
+    /// limit if doubling them carries clearly more than `failing_rate`, and doubling the publishers' limit does not.
+    pub(super) fn test_consumers(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        scenario: &Spec,
+        failing_rate: f64,
+    ) -> Result<(), StudyError> {
+        let Some(other) = self.limited_by else {
+            return Ok(());
+        };
+        let higher = failing_rate * (1.0 + CLEAR_GAIN);
+        let mut holds_with = |resource: Resource| {
+            let doubled = workload::at_rate(&resource.doubled(scenario), higher);
+            let sample = evaluator.run_one(&doubled, 0);
+            sample.map(|sample| sample.status == Status::Ok)
+        };
+        if holds_with(Resource::Consumers)? && !holds_with(other)? {
+            let evidence = format!(
+                "a run at {} passes with {}, and fails with {}",
+                rate(higher),
+                Resource::Consumers.upgrade(),
+                other.upgrade()
+            );
+            *self = Self {
+                limited_by: Some(Resource::Consumers),
+                evidence: Some(evidence),
+                ..Self::default()
+            };
+        }
+        Ok(())
+    }
+
     /// Names the node from `top`, a run at the capacity. In `saturated`, a quorum may outrun the slowest node and
     /// saturate others as well.
     pub(super) fn locate(&mut self, saturated: &Sample, top: &Sample) {
@@ -276,6 +337,7 @@ pub(super) fn by_experiment(
         limited_by,
         limit,
         disk_rate_per_second: None,
+        advice: None,
         evidence: best.map(|best| {
             format!(
                 "with {}, closed-loop throughput is {}",

@@ -66,6 +66,7 @@ impl Degraded {
             scenario,
             baseline: longer.as_ref().unwrap_or(baseline),
             degraded: Some((&suspects, healthy)),
+            full_load: None,
             is_live,
         };
         let mut range = Range::default();

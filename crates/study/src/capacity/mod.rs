@@ -18,16 +18,19 @@ use tidegate_core::machine::Time;
 use tidegate_observe::measure::NodeUsage;
 use tidegate_scenario::{ClientKind, Slo, Spec};
 
-use self::bottleneck::Resource;
+use self::bottleneck::{Bottleneck, Resource};
 use self::degraded::Degraded;
 use self::range::{Range, Subject};
 use self::search::Probe;
 use self::usl::Usl;
 use crate::confirmation::LONG_RUN;
+use crate::evaluator::slo_of;
 use crate::header::Header;
 use crate::length::RunLength;
+use crate::limit::STEP;
 use crate::outage::Outage;
-use crate::vary::variant;
+use crate::sim_command::sim_command;
+use crate::workload::FullLoad;
 use crate::{Evaluator, Forecast, StudyError, Trial, Vary, calibrate, workload};
 
 /// Live searches disagree, and the answer is the lowest of this many.
@@ -51,6 +54,9 @@ pub struct Capacity {
     /// Whether the scenario's own faults explain those errors.
     #[serde(skip)]
     is_disrupted: bool,
+    /// Whether the load has one rate throughout, so that a run's goodput can be compared with it.
+    #[serde(skip)]
+    has_steady_load: bool,
     #[serde(skip)]
     slo: Slo,
     #[serde(skip)]
@@ -71,6 +77,10 @@ struct Findings {
     /// The maximum rate with the slowest and the fastest costs that fit the calibration's measurements.
     #[serde(skip_serializing_if = "Option::is_none")]
     calibration_range_per_second: Option<[f64; 2]>,
+    /// The `sim` command that repeats the runs which confirmed the maximum rate. Absent on real servers, in a library
+    /// call, and if flags cannot express the load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sim_command: Option<String>,
     /// Runs at shares of the maximum rate.
     headroom: Vec<Headroom>,
     /// The length of each probe.
@@ -131,7 +141,8 @@ impl Capacity {
         self.findings.range.need_met
     }
 
-    /// The limiting resource, as in the JSON: `window`, `server`, `disk`, `network`, `generator` or `consumers`.
+    /// The limiting resource, as in the JSON: `window`, `server`, `disk`, `network`, `generator`, `consumers` or
+    /// `stream`.
     pub fn limited_by(&self) -> Option<&'static str> {
         self.findings
             .range
@@ -170,19 +181,24 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
     let mut findings = Findings::default();
     let mut measure = || {
         let run_length = RunLength::of_saturation(evaluator, base)?;
-        let timed = run_length.timed(base);
+        let timed = run_length.near_limit(base);
         findings.duration_ns = workload::length(&timed.config).map(Time::as_nanos);
         findings.warm_up_ns = timed.config.warm_up.known().map(Time::as_nanos);
         add_notes(&mut evaluator.header, &timed, repeats);
+        evaluator.header.note_restarts(base, &timed);
         let unmeasured = outages.as_ref().err();
         evaluator
             .header
             .notes
             .extend(unmeasured.map(|why| format!("Not measured with one server down: {why}.")));
 
-        survey(evaluator, &mut findings.range, &timed, run_length, repeats)?;
+        survey(evaluator, &mut findings.range, base, run_length, repeats)?;
+        findings.write_sim_command(evaluator, &timed);
         findings.measure_headroom(evaluator, &timed)?;
-        if let Some(rate) = findings.range.max_rate_per_second {
+        // No cost of the calibration moves a limit of the stream.
+        if let Some(rate) = findings.range.max_rate_per_second
+            && findings.range.bottleneck.limited_by != Some(Resource::Stream)
+        {
             let factors = calibrate::throughput_range(evaluator, &run_length.compared(&timed))?;
             findings.calibration_range_per_second =
                 factors.map(|factors| factors.map(|factor| (rate * factor).round()));
@@ -210,6 +226,7 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
         need_per_second: workload::total_rate(&base.config),
         server_errors: evaluator.errors.clone(),
         is_disrupted: workload::has_disruptions(&base.config),
+        has_steady_load: workload::has_steady_load(base),
         slo: evaluator.slo.clone(),
         vary: vary.cloned(),
         curve_workload,
@@ -218,14 +235,16 @@ pub fn run(evaluator: &mut Evaluator<'_>, vary: Option<&Vary>) -> Result<Capacit
     })
 }
 
-/// Finds the range of `timed`, and what limits it.
+/// Finds the range of a scenario as it is `written`, and what limits it.
 fn survey(
     evaluator: &mut Evaluator<'_>,
     range: &mut Range,
-    timed: &Spec,
+    written: &Spec,
     run_length: RunLength,
     repeats: usize,
 ) -> Result<(), StudyError> {
+    let timed = &run_length.near_limit(written);
+    let full_load = FullLoad::of(written, timed);
     let saturated = &run_length.saturated(timed);
     let baseline = evaluator.run_one(saturated, 0)?;
     let longer = run_length.lengthened(saturated, &baseline);
@@ -236,10 +255,20 @@ fn survey(
         scenario: timed,
         baseline: longer.as_ref().unwrap_or(&baseline),
         degraded: None,
+        full_load: full_load.as_ref(),
         is_live: evaluator.is_live(),
     };
     let searches = range.find(evaluator, &subject, repeats)?;
     range.judge_need(evaluator, timed)?;
+    let next_rate = range.unguarded.map(|rate| rate / STEP);
+    let full_stream = subject.full_load.zip(next_rate);
+    if let Some(stream) = full_stream.and_then(|(it, rate)| Bottleneck::of_full_stream(it, rate)) {
+        range.bottleneck = stream;
+        return Ok(());
+    }
+    if subject.fitting_rate() <= 0.0 {
+        range.bottleneck.advice = subject.full_load.map(FullLoad::advice);
+    }
     // In the simulator, what limits the throughput is known even if no rate meets the SLO.
     if range.max_rate_per_second.is_some() || !(evaluator.is_live() || searches.is_empty()) {
         range.bottleneck = if evaluator.is_live() {
@@ -247,6 +276,12 @@ fn survey(
         } else {
             bottleneck::by_experiment(evaluator, timed, run_length)?
         };
+        if !evaluator.is_live()
+            && timed.config.simulates_consumers()
+            && let Some(rate) = range.lowest_failing_rate()
+        {
+            range.bottleneck.test_consumers(evaluator, timed, rate)?;
+        }
         if let Some(top) = &range.top {
             range.bottleneck.locate(subject.baseline, top);
         }
@@ -298,9 +333,10 @@ fn variants(evaluator: &Evaluator<'_>, vary: &Vary) -> Result<Vec<Spec>, StudyEr
             vary.key
         )));
     }
+    let variants = evaluator.variants(evaluator.scenario, 0);
     (0..count)
         .map(|index| {
-            let scenario = variant(evaluator.scenario, std::slice::from_ref(vary), &[index])?;
+            let scenario = variants.at(std::slice::from_ref(vary), &[index])?;
             check(evaluator, &scenario).map(|()| scenario)
         })
         .collect()
@@ -320,7 +356,7 @@ fn add_notes(header: &mut Header, scenario: &Spec, repeats: usize) {
         1 => "one search".to_owned(),
         _ => format!("the lowest of {repeats} searches"),
     };
-    let long_run = if workload::is_steady(&scenario.config) {
+    let long_run = if workload::is_steady(scenario) {
         format!(" and in a run {LONG_RUN} times as long")
     } else {
         String::new()
@@ -340,6 +376,15 @@ fn add_notes(header: &mut Header, scenario: &Spec, repeats: usize) {
 }
 
 impl Findings {
+    fn write_sim_command(&mut self, evaluator: &Evaluator<'_>, timed: &Spec) {
+        let range = &self.range;
+        self.sim_command = range.max_rate_per_second.and_then(|rate| {
+            let samples = range.runs().map(|probe| &probe.sample);
+            let repeats = range.confirming_repeats.clone();
+            sim_command(evaluator, &workload::at_rate(timed, rate), samples, repeats)
+        });
+    }
+
     fn measure_headroom(
         &mut self,
         evaluator: &mut Evaluator<'_>,
@@ -374,9 +419,13 @@ impl Findings {
         let mut by_publishers = Vec::new();
         for (index, scenario) in variants.iter().enumerate() {
             let mut range = Range::default();
-            let run_length = RunLength::of_saturation(evaluator, scenario)?;
-            let timed = run_length.timed(scenario);
-            survey(evaluator, &mut range, &timed, run_length, repeats)?;
+            evaluator.note_ignored_keys(scenario);
+            let own_slo = slo_of(scenario)?.unwrap_or_default();
+            let study_slo = std::mem::replace(&mut evaluator.slo, own_slo);
+            let outcome = RunLength::of_saturation(evaluator, scenario)
+                .and_then(|length| survey(evaluator, &mut range, scenario, length, repeats));
+            evaluator.slo = study_slo;
+            outcome?;
             by_publishers.extend(
                 range
                     .max_rate_per_second

@@ -12,6 +12,7 @@ use crate::estimate::Estimate;
 use crate::limit::{Check, ConfirmedLimit, LimitSearch, STEP, Variant, round_down};
 use crate::outage::Outage;
 use crate::sample::{self, Status};
+use crate::workload::FullLoad;
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
 pub(super) const SIM_PARAMETERS: Parameters = Parameters {
@@ -46,6 +47,8 @@ const SCREENING_SEEDS: usize = 4;
 const MIN_RATE_SCREENING_SEEDS: usize = 3;
 /// The same on real servers, and with a server down, where the healthy rate has been screened already.
 const FEW_SCREENING_SEEDS: usize = 2;
+/// Four seeds understate the scatter of the p99 in runs with fewer random arrivals than this.
+const ERRATIC_MESSAGES: f64 = 10_000.0;
 /// About how many runs confirm both ends of a range.
 pub(super) const EXPECTED_CHECKS: usize = 16;
 /// A live run of this length needs no longer one.
@@ -89,6 +92,9 @@ pub(super) struct Range {
     /// The maximum rate before its guard band.
     #[serde(skip)]
     pub(super) unguarded: Option<f64>,
+    /// The repeat indices of the runs that confirmed the maximum rate.
+    #[serde(skip)]
+    pub(super) confirming_repeats: std::ops::Range<usize>,
 }
 
 /// What is searched.
@@ -98,10 +104,17 @@ pub(super) struct Subject<'a> {
     pub(super) baseline: &'a Sample,
     /// The servers to stop, one per run and the worst first, and the rate that holds with all of them up.
     pub(super) degraded: Option<(&'a [Outage], f64)>,
+    /// The load as written, if the runs are too short to fill its stream.
+    pub(super) full_load: Option<&'a FullLoad>,
     pub(super) is_live: bool,
 }
 
 impl Subject<'_> {
+    /// The highest rate at which the whole load fits into its stream.
+    pub(super) fn fitting_rate(&self) -> f64 {
+        self.full_load.map_or(f64::INFINITY, FullLoad::highest_rate)
+    }
+
     fn variant(&self, rate: f64, is_long: bool, turn: usize) -> Spec {
         let scenario = workload::at_rate(self.scenario, rate);
         let scenario = if is_long {
@@ -133,15 +146,24 @@ impl Range {
             self.closest = Some(Probe::new(baseline.throughput_per_second, baseline.clone()));
             return Ok(Vec::new());
         }
+        let fitting = subject.fitting_rate();
+        if let Some(load) = subject.full_load.filter(|_| fitting <= 0.0) {
+            let rate = workload::total_rate(&scenario.config);
+            let rate = rate.unwrap_or(baseline.throughput_per_second);
+            let sample = Sample {
+                status: Status::Failed,
+                problem: load.problem(rate),
+                ..Sample::default()
+            };
+            self.closest = Some(Probe::new(rate, sample));
+            return Ok(Vec::new());
+        }
         let saturation = Some(baseline.throughput_per_second)
-            .filter(|rate| *rate > 0.0 && workload::is_uniform(&scenario.config));
+            .filter(|rate| *rate > 0.0 && workload::is_uniform(scenario));
         // One live run is too uncertain to end a search.
         let known = saturation.filter(|_| !evaluator.is_live());
         let healthy = subject.degraded.map(|(_, rate)| rate);
-        let ceiling = known
-            .into_iter()
-            .chain(healthy)
-            .fold(f64::INFINITY, f64::min);
+        let ceiling = known.into_iter().chain(healthy).fold(fitting, f64::min);
         let searches = self.search(evaluator, subject, ceiling, repeats)?;
         if 2 * self.searches_without_result >= repeats {
             self.closest = searches.last().and_then(Search::closest).cloned();
@@ -173,7 +195,9 @@ impl Range {
         } else {
             START_SHARE
         };
-        let start = (share * subject.baseline.throughput_per_second).max(publishers);
+        let start = (share * subject.baseline.throughput_per_second)
+            .max(publishers)
+            .min(subject.fitting_rate());
         let mut parameters = Parameters {
             start,
             floor: (MIN_MESSAGES / seconds)
@@ -242,7 +266,11 @@ impl Range {
         let config = &subject.scenario.config;
         let is_long = subject.is_live && workload::length(config) >= Some(LONG_LIVE_RUN);
         let has_few_seeds = subject.is_live || subject.degraded.is_some();
+        let seconds = workload::length(config).map_or(0.0, Time::as_secs_f64);
+        let has_few_messages =
+            workload::has_random_latency(subject.scenario) && found * seconds < ERRATIC_MESSAGES;
         let downwards = LimitSearch {
+            is_erratic: has_few_messages || workload::has_disruptions(config),
             bound: round_down(too_low.unwrap_or(floor).min(found)),
             step: if subject.is_live {
                 LIVE_RESOLUTION.recip()
@@ -254,7 +282,7 @@ impl Range {
             } else {
                 SCREENING_SEEDS
             },
-            long_run: workload::is_steady(config) && !is_long,
+            long_run: workload::is_steady(subject.scenario) && !is_long,
             guard_band: true,
             stop_early_above: 0.0,
             ..LimitSearch::at(found, subject.scenario, searches.len())
@@ -304,6 +332,7 @@ impl Range {
         self.max_rate_interval = high.map(|high| [round_down(max * doubt), high.min(ceiling)]);
         self.max_rate_per_second = Some(max);
         self.unguarded = Some(top.unguarded);
+        self.confirming_repeats = top.repeats.clone();
         let bytes = top
             .samples
             .iter()
@@ -325,7 +354,7 @@ impl Range {
             let turn = if check.is_long { 0 } else { check.repeat };
             subject.variant(check.value, check.is_long, turn)
         };
-        let limit = self.record_checks(evaluator, search, &variant)?;
+        let limit = self.record_checks(evaluator, subject.scenario, search, &variant)?;
         if limit.is_none() {
             self.closest = self.checks.iter().rfind(|it| !it.meets_slo()).cloned();
         }
@@ -335,16 +364,16 @@ impl Range {
     fn record_checks(
         &mut self,
         evaluator: &mut Evaluator<'_>,
+        scenario: &Spec,
         search: LimitSearch,
         variant: Variant<'_>,
     ) -> Result<Option<ConfirmedLimit>, StudyError> {
         let mut log = Vec::new();
         let limit = search.run(evaluator, variant, &mut log);
-        let first_seed = evaluator.scenario.config.seed;
         self.checks
             .extend(log.into_iter().map(|(check, sample)| Probe {
                 is_long: check.is_long,
-                seed: Some(first_seed.wrapping_add(check.repeat as u64)),
+                seed: Some(evaluator.seed_of(scenario, check.repeat)),
                 ..Probe::new(check.value, sample)
             }));
         limit
@@ -364,7 +393,7 @@ impl Range {
             // Without a lower end, nothing is known below the lowest probe.
             is_met &= self.min_rate_interval.is_none() && {
                 let search = LimitSearch::at(need, scenario, self.searches);
-                self.record_checks(evaluator, search, &|_| scenario.clone())?
+                self.record_checks(evaluator, scenario, search, &|_| scenario.clone())?
                     .is_some()
             };
         }
@@ -380,6 +409,14 @@ impl Range {
             self.max_bytes_per_second = healthy.max_bytes_per_second;
         }
         self.need_met = self.need_met.min(healthy.need_met);
+    }
+
+    /// The lowest rate above the maximum at which a run failed.
+    pub(super) fn lowest_failing_rate(&self) -> Option<f64> {
+        let max = self.max_rate_per_second?;
+        let failed = self.runs().filter(|probe| !probe.meets_slo());
+        let rates = failed.map(|probe| probe.rate_per_second);
+        rates.filter(|rate| *rate > max).reduce(f64::min)
     }
 
     pub(super) fn runs(&self) -> impl Iterator<Item = &Probe> {

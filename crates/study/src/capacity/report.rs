@@ -176,6 +176,7 @@ impl Capacity {
                 document.details.extend(self.limits());
                 document.details.extend(self.one_server_down());
                 document.tiles = self.tiles(min, max);
+                document.sim_command.clone_from(&self.findings.sim_command);
             }
             None => self.explain_failure(document),
         }
@@ -308,8 +309,10 @@ impl Capacity {
         }));
         let hopeless =
             sample::below_round_trip(&self.slo, range.probes.iter().map(|probe| &probe.sample));
+        let advice = range.bottleneck.advice.clone();
         document.details.push(
-            hopeless
+            advice
+                .or(hopeless)
                 .unwrap_or_else(|| "`tidegate tune` shows whether another flow helps.".to_owned()),
         );
     }
@@ -326,7 +329,8 @@ impl Capacity {
             .filter(|saturation| above.is_none_or(|probe| probe.rate_per_second > *saturation));
         let upper = saturation
             .map(|saturation| format!("throughput saturates at {}", rate(saturation)))
-            .or_else(|| above.map(failure));
+            .or_else(|| above.map(failure))
+            .filter(|_| range.bottleneck.limited_by != Some(Resource::Stream));
         let mut lines: Vec<String> = upper
             .map(|why| format!("Upper limit: {why}."))
             .into_iter()
@@ -334,6 +338,7 @@ impl Capacity {
         let overloaded = failed().filter(|probe| probe.sample.status == Status::Overloaded);
         let goodput = overloaded
             .max_by(by_rate)
+            .filter(|_| self.has_steady_load)
             .map(|probe| probe.sample.throughput_per_second);
         lines.extend(goodput.filter(|goodput| *goodput < COLLAPSE * max).map(|goodput| {
             format!("Under overload, goodput falls to {}; above that rate, one burst can start a backlog that never clears.", rate(goodput))
@@ -379,6 +384,7 @@ impl Capacity {
         if bottleneck.limited_by == Some(Resource::Window) {
             lines.extend(self.window_advice.clone());
         }
+        lines.extend(bottleneck.advice.clone());
         lines.extend(
             bottleneck
                 .disk_rate_per_second

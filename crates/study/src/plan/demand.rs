@@ -35,7 +35,7 @@ const IN_TRANSIT: f64 = 90.0;
 /// how long one may last.
 const PEAK_SECONDS: f64 = 3_600.0;
 /// A Poisson count exceeds its mean by this many standard deviations, plus as many arrivals, about once in a billion.
-pub(super) const DEVIATIONS: f64 = 6.0;
+pub(crate) const DEVIATIONS: f64 = 6.0;
 
 /// The load and the data of one stream, or the sum over several.
 #[derive(Clone, Copy, Debug, Default)]
@@ -298,7 +298,7 @@ pub(super) fn retained_by_age(
     Some((peak + load.surplus_seconds()) * peak_rate + (age - peak) * mean_rate)
 }
 
-pub(super) fn max_age(stream: &StreamSettings) -> Option<f64> {
+pub(crate) fn max_age(stream: &StreamSettings) -> Option<f64> {
     let age = stream.max_age.filter(|age| age.0 > Time::ZERO)?;
     Some(age.0.as_secs_f64())
 }
@@ -348,6 +348,14 @@ fn with_averages(load: Load, group: &Publishers, variation: &Variation) -> Load 
         mean_record_rate: variation.duty * (load.record_rate - surplus),
         ..load
     }
+}
+
+/// The mean size of a stored message of a group whose first publisher has the number `first`.
+pub(crate) fn record_bytes(stream: &StreamSettings, group: &Publishers, first: u32) -> f64 {
+    let mut group = group.clone();
+    // A closed loop has no rate, which only decides the number of digits in a message ID.
+    group.rate_per_second.get_or_insert(1.0);
+    publisher_load(stream, &group, first, stream.count).record_bytes()
 }
 
 /// The load of an average publisher of a group whose first publisher has the number `first`.

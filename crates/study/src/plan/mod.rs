@@ -41,11 +41,13 @@ use tidegate_scenario::Slo;
 
 pub use self::catalog::Catalog;
 use self::catalog::Period;
+pub(crate) use self::demand::{DEVIATIONS, max_age, record_bytes};
 use self::failover::Failover;
 use self::problem::Problem;
 use self::projections::Projections;
 use self::search::Search;
 use self::steps::Step;
+pub(crate) use self::subjects::busiest_share;
 pub use self::summary::Design;
 use self::summary::Rejection;
 use self::verify::{Depth, Verifier};

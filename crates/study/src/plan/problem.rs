@@ -94,7 +94,7 @@ impl Problem {
         let quiet = schedule.rate(|it| it.quiet);
         let (mut scenario, variations) = (schedule.peak, schedule.groups);
         let mut remarks = Vec::new();
-        if !workload::has_steady_load(&original.config) {
+        if !workload::has_steady_load(original) {
             remarks.push(format!(
                 "The load varies over time, so the plan sustains every publisher group at its own peak in messages and in \
                  bytes, all at once. It stores {} on average.",

@@ -63,6 +63,7 @@ impl Schedule {
         };
 
         let mut peak = scenario.clone();
+        workload::sustain_all_groups(&mut peak);
         let mut groups = Vec::new();
         for group in &mut peak.config.publishers {
             groups.push(match Replay::of(group) {

@@ -19,7 +19,7 @@ const SECONDS_PER_MESSAGE: f64 = 150e-6;
 const LARGEST_MEASURED: f64 = 8_192.0;
 
 /// The share of a publisher's messages that its most frequent subject gets.
-pub(super) fn busiest_share(group: &Publishers) -> f64 {
+pub(crate) fn busiest_share(group: &Publishers) -> f64 {
     let subjects = f64::from(group.subjects);
     if group.subject_choice == SubjectChoice::Zipf && group.subjects > 1 {
         // The harmonic number is at least this.

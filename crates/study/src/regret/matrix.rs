@@ -102,6 +102,9 @@ impl Matrix {
                 evaluator.run_against(slo(&batch[0]), &trials, |index, mut sample| {
                     let (workload, candidate) = batch[index];
                     sample.nodes = Vec::new();
+                    if let Some(load) = &self.workloads[workload].full_load {
+                        load.judge(&mut sample);
+                    }
                     let cell = self.cells[workload].entry(candidate).or_default();
                     cell.push(sample);
                 })?;

@@ -7,9 +7,11 @@ use super::Request;
 use super::matrix::{Candidate, Matrix};
 use super::policy::without_policy;
 use super::suite::{self, Member};
+use crate::evaluator::slo_of;
 use crate::length::RunLength;
 use crate::tune::setting::FlowBudget;
-use crate::vary::{combinations, variant};
+use crate::vary::combinations;
+use crate::workload::FullLoad;
 use crate::{Evaluator, StudyError, Vary, tune, workload};
 
 const MAX_WORKLOADS: usize = 2_000;
@@ -21,6 +23,8 @@ pub(super) struct Workload {
     pub(super) weight: f64,
     pub(super) scenario: Spec,
     pub(super) slo: Slo,
+    /// The load as written, if the runs are too short to fill its stream.
+    pub(super) full_load: Option<FullLoad>,
     /// The `sim` command for this workload as it is written.
     pub(super) replay: String,
     source: String,
@@ -46,11 +50,13 @@ impl Workload {
         }
     }
 
-    fn note_replay(&mut self) {
+    fn note_replay(&mut self, seed: Option<u64>) {
         let overrides = self.scenario.overrides();
         let sets =
             overrides.map(|set| format!(" --set {}", shell_word(&redact_override(set.text()))));
-        self.replay = format!("tidegate sim{}{}", self.source, sets.collect::<String>());
+        let seed = seed.map(|seed| format!(" --seed {seed}"));
+        let flags: String = sets.chain(seed).collect();
+        self.replay = format!("tidegate sim{}{flags}", self.source);
     }
 }
 
@@ -75,13 +81,11 @@ pub(super) fn draft(
     for (index, file) in scenarios.iter().enumerate() {
         let source = request.sources.get(index).cloned();
         let source = source.unwrap_or_else(|| format!(" {}", shell_word(&file.file)));
-        let base = if compares_policies {
-            without_policy(file)?
-        } else {
-            file.clone()
-        };
         for point in combinations(axes) {
-            let varied = variant(&base, axes, &point)?;
+            let mut varied = evaluator.variants(file, index).at(axes, &point)?;
+            if compares_policies {
+                varied = without_policy(&varied)?;
+            }
             check_variant(&varied, request.suite.is_some())?;
             for member in &members {
                 let values = axes.iter().zip(&point);
@@ -92,15 +96,12 @@ pub(super) fn draft(
                 let mut scenario = varied.clone();
                 scenario.apply_set(&additions(&varied, *member, compares_policies))?;
                 evaluator.check(&scenario)?;
-                let slo = scenario.config.expect.slo.as_deref().map(str::parse);
                 workloads.push(Workload {
                     name: own.into_iter().chain(values).collect::<Vec<_>>().join(", "),
                     group: member.map(Member::group),
                     weight: request.weights.get(index).copied().unwrap_or(1.0),
-                    slo: slo
-                        .transpose()
-                        .map_err(StudyError::Usage)?
-                        .unwrap_or_default(),
+                    slo: slo_of(&scenario)?.unwrap_or_default(),
+                    full_load: None,
                     scenario,
                     replay: String::new(),
                     source: source.clone(),
@@ -191,11 +192,19 @@ pub(super) fn complete(
     matrix: &mut Matrix,
 ) -> Result<(), StudyError> {
     for one in &mut matrix.workloads {
-        one.note_replay();
+        one.note_replay(evaluator.first_seed());
         if !one.is_of_suite {
             let run_length =
                 RunLength::of_saturation(evaluator, &one.scenario)?.or_offered(&one.scenario);
-            one.scenario = tune::shortened(&one.scenario, run_length, false);
+            let studied = tune::shortened(&one.scenario, run_length, false);
+            if workload::restart_flags(&one.scenario.config, &studied.config).is_some() {
+                evaluator.header.note_once(
+                    "where a load with faults has no length, publishers are assumed to start a new batch after a \
+                     failed one; `sim` does so with --duration",
+                );
+            }
+            one.full_load = FullLoad::of(&one.scenario, &studied);
+            one.scenario = studied;
         }
     }
     Ok(())

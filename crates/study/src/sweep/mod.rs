@@ -11,10 +11,11 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 pub use self::protocol::ProtocolSweep;
+use crate::evaluator::slo_of;
 use crate::header::Header;
 use crate::journal::Journal;
 use crate::sample::{Status, Summary};
-use crate::vary::{MAX_VALUES, check_distinct, count_combinations, indices, variant};
+use crate::vary::{MAX_VALUES, check_distinct, count_combinations, indices};
 use crate::{Evaluator, Forecast, Sample, StudyError, Trial, Vary, workload};
 
 /// The fewest seeds that give a usable confidence interval.
@@ -93,7 +94,8 @@ pub fn run(
     let repeats = evaluator.repeats.unwrap_or(DEFAULT_REPEATS);
     let points = count_points(dimensions, repeats)?;
     let base = evaluator.scenario;
-    let scenario = |point| variant(base, dimensions, &indices(dimensions, point));
+    let variants = evaluator.variants(base, 0);
+    let scenario = |point| variants.at(dimensions, &indices(dimensions, point));
     if scenario(0)?.calibration() != scenario(points - 1)?.calibration() {
         evaluator.header.calibration = Some("each point's own calibration".to_owned());
     }
@@ -120,14 +122,19 @@ pub fn run(
     for (point, finished) in rounds.samples.iter().enumerate() {
         let scenario = scenario(point)?;
         evaluator.check(&scenario)?;
+        evaluator.note_ignored_keys(&scenario);
+        if scenario.config.expect.slo != base.config.expect.slo {
+            evaluator.header.slo = Some("their own SLO".to_owned());
+        }
         forecast.add(&scenario, repeats - finished.len());
     }
     evaluator.runner.begin(forecast);
-    let trial = |index| {
-        Ok(Trial::new(
-            scenario((resumed + index) % points)?,
-            (resumed + index) / points,
-        ))
+    let first_seed = evaluator.first_seed();
+    let trial = |index: usize| {
+        let run = resumed + index;
+        let mut trial = Trial::new(scenario(run % points)?, run / points).seeded_from(first_seed);
+        trial.slo = Some(slo_of(&trial.scenario)?.unwrap_or_default());
+        Ok(trial)
     };
     let outcome = evaluator
         .runner

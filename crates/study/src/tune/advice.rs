@@ -49,9 +49,9 @@ impl Tuning {
             .wanted
             .describe_all()
             .filter(|_| self.margin_met == Some(false))?;
-        if self.search.required == self.search.wanted {
+        if self.search.required == self.search.wanted || self.search.has_dropped_margin {
             return Some(format!(
-                "This setting does not carry {wanted} on every seed, so rely on the limits above."
+                "This setting does not hold with {wanted} on every seed, so rely on the limits above."
             ));
         }
         Some(format!(

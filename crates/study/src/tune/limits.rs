@@ -4,11 +4,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_scenario::Spec;
 
-use super::margin::Stress;
+use super::margin::{Margin, Stress};
 use super::ranking::Candidate;
 use super::search::Search;
 use super::setting::Setting;
-use crate::confirmation::LONG_RUN;
+use crate::confirmation::{LONG_RUN, fewest_seeds};
 use crate::limit::{Check, LimitSearch, STEP, round_down};
 use crate::sample::Status;
 use crate::{Evaluator, Sample, StudyError, Trial, bisect, workload};
@@ -68,6 +68,8 @@ pub(super) struct Refutation {
 pub(super) enum Verdict<T> {
     Confirmed(T),
     Refuted(Box<Refutation>),
+    /// It holds as stated, but does not carry the [least margin](super::Margin::least) in this run.
+    LacksHeadroom(Box<Refutation>),
 }
 
 /// The confirmed limit of one stress.
@@ -114,7 +116,7 @@ impl Search {
         })
     }
 
-    /// The factor at which a setting saturates; infinite if that is not predictable.
+    /// The factor at which a setting saturates or the stream fills; infinite if that is not predictable.
     pub(super) fn ceiling(&self, one: &Candidate, stress: Stress) -> f64 {
         let factor = self.window(one).map(|window| match stress {
             Stress::Load => window.offered_ns / window.shortest_ns,
@@ -122,7 +124,11 @@ impl Search {
                 .round_trip
                 .factor(window.offered_ns - window.shortest_ns),
         });
-        factor.map_or(f64::INFINITY, |factor| factor.max(1.0))
+        let factor = factor.unwrap_or(f64::INFINITY);
+        match stress {
+            Stress::Load => factor.min(self.fitting_factor).max(1.0),
+            Stress::RoundTrip => factor.max(1.0),
+        }
     }
 
     /// Whether a setting is so far from saturation at `factor` that no backlog can build up.
@@ -207,8 +213,49 @@ impl Search {
                 break;
             }
         }
-        self.required = best.map_or(self.wanted, |(margin, _)| margin);
+        let widest = best.map_or(self.wanted, |(margin, _)| margin);
+        let load = widest.factor(Stress::Load);
+        let least = self.narrowest_margin().factor(Stress::Load);
+        self.required = if load < least {
+            widest.with_factor(Stress::Load, least)
+        } else {
+            widest
+        };
         Ok(())
+    }
+
+    /// How far the required margin may be lowered. The headroom has a test of its own, but a smaller margin has none.
+    pub(super) const fn narrowest_margin(&self) -> Margin {
+        if self.needs_headroom {
+            Margin::NONE
+        } else {
+            self.wanted.least()
+        }
+    }
+
+    /// A run on a fresh seed in which a setting does not carry `factor` times the load or the round trip.
+    fn overload(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+        setting: Setting,
+        stress: Stress,
+        factor: f64,
+    ) -> Result<Option<Refutation>, StudyError> {
+        let scenario = self.stressed(stress, factor, 1.0);
+        let seeds = fewest_seeds(evaluator.is_live(), self.is_disrupted());
+        let repeats = self.repeats..self.repeats + seeds;
+        let trials: Vec<Trial> = repeats
+            .clone()
+            .map(|repeat| Trial::new(setting.apply(&scenario), repeat))
+            .collect();
+        let mut runs = repeats.zip(evaluator.run_all(&trials)?);
+        let failure = runs.find(|(_, sample)| sample.status > Status::MissesSlo);
+        Ok(failure.map(|(repeat, sample)| Refutation {
+            setting,
+            scenario,
+            repeat,
+            sample,
+        }))
     }
 
     /// Whether a setting with these confirmed limits has the whole margin that was asked for.
@@ -240,6 +287,7 @@ impl Search {
         let load = match self.limit(evaluator, best, Stress::Load, load_reach)? {
             Verdict::Confirmed(limit) => limit,
             Verdict::Refuted(refutation) => return Ok(Verdict::Refuted(refutation)),
+            Verdict::LacksHeadroom(run) => return Ok(Verdict::LacksHeadroom(run)),
         };
         let rate = workload::total_rate(&self.scenario.config);
         let mut limits = Limits {
@@ -254,6 +302,7 @@ impl Search {
             let limit = match self.limit(evaluator, best, Stress::RoundTrip, round_trip_reach)? {
                 Verdict::Confirmed(limit) => limit,
                 Verdict::Refuted(refutation) => return Ok(Verdict::Refuted(refutation)),
+                Verdict::LacksHeadroom(run) => return Ok(Verdict::LacksHeadroom(run)),
             };
             limits.round_trip_ns = Some(round_down(self.round_trip.nanoseconds(limit.factor)));
             limits.bound_by_slo |= limit.is_bound_by_slo;
@@ -291,7 +340,7 @@ impl Search {
         let search = LimitSearch {
             bound: 1.0,
             screening_seeds: if is_thorough { SCREENING_SEEDS } else { 1 },
-            long_run: is_thorough && workload::is_steady(&self.scenario.config),
+            long_run: is_thorough && workload::is_steady(&self.scenario),
             guard_band: true,
             stop_early_above: GUARD * self.required.factor(stress),
             ..LimitSearch::at(edge.factor, &self.scenario, self.repeats)
@@ -318,11 +367,23 @@ impl Search {
             .any(|(_, sample)| sample.status > Status::MissesSlo);
         let falls_short =
             limit.value < self.required.factor(stress) && has_overloaded && !is_bound_by_slo;
+        let least = self.wanted.least().factor(stress);
+        let is_tight = limit.value < least;
+        if is_tight && let Some(run) = self.overload(evaluator, best.setting, stress, least)? {
+            return Ok(Verdict::LacksHeadroom(Box::new(run)));
+        }
+        let mut refutes_margin = is_tight || falls_short || worst_within_margin > Status::MissesSlo;
+        // Beyond a limit that the SLO sets, no fresh seed has shown yet that the margin is carried.
+        let margin = self.required.factor(stress);
+        if !refutes_margin && is_bound_by_slo && limit.value < margin {
+            let overload = self.overload(evaluator, best.setting, stress, margin)?;
+            refutes_margin = overload.is_some();
+        }
         Ok(Verdict::Confirmed(StressLimit {
             factor: limit.value,
             is_open: limit.unguarded == furthest,
             is_bound_by_slo,
-            refutes_margin: falls_short || worst_within_margin > Status::MissesSlo,
+            refutes_margin,
         }))
     }
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_scenario::Spec;
 
+use super::ranking::HEADROOM;
 use crate::workload;
 
 const MAX_MARGIN: f64 = 10.0;
@@ -84,6 +85,14 @@ impl Margin {
         load: 0.0,
         round_trip: 0.0,
     };
+
+    /// The part of this margin without which no setting is recommended.
+    pub(super) const fn least(self) -> Self {
+        Self {
+            load: self.load.min(HEADROOM),
+            round_trip: 0.0,
+        }
+    }
 
     pub(super) fn factor(self, stress: Stress) -> f64 {
         1.0 + match stress {
@@ -183,7 +192,7 @@ impl RoundTrip {
                 )
             }
         };
-        if !workload::is_steady(&stressed.config) {
+        if !workload::is_steady(&stressed) {
             return stressed;
         }
         let seconds = workload::forecast(&stressed.config).seconds;

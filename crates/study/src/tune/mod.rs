@@ -37,6 +37,8 @@ use self::window::Window;
 use crate::header::Header;
 use crate::length::RunLength;
 use crate::sample::Status;
+use crate::sim_command::sim_command;
+use crate::workload::FullLoad;
 use crate::{Evaluator, Forecast, StudyError, workload};
 
 /// About how many runs test margins and limits.
@@ -59,6 +61,10 @@ pub struct Tuning {
     latency: &'static str,
     /// The best setting that holds on fresh seeds. Null if there is none.
     recommended: Option<Candidate>,
+    /// The `sim` command that repeats its runs at the stated load. Absent on real servers, in a library call, and if
+    /// flags cannot express the load.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sim_command: Option<String>,
     /// Why its neighbours are worse.
     reason: Option<String>,
     /// What the recommendation should carry beyond the stated load. Null for a closed loop.
@@ -140,6 +146,7 @@ struct Review {
     confirmed: Option<Setting>,
     /// The best one that passed its repeats, but does not.
     refuted: Option<Setting>,
+    sim_command: Option<String>,
     limits: Option<Limits>,
     with_two_acks: Option<Setting>,
     client_bugs: Vec<ClientBug>,
@@ -158,6 +165,11 @@ pub fn run(evaluator: &mut Evaluator<'_>, margin: Option<Margin>) -> Result<Tuni
     let mut measure = || {
         search.run(evaluator)?;
         review.measure(evaluator, &mut search)?;
+        review.sim_command = review.confirmed.and_then(|best| {
+            let samples = search.candidates.values().flat_map(|one| &one.samples);
+            let scenario = best.apply(&search.scenario);
+            sim_command(evaluator, &scenario, samples, 0..search.repeats)
+        });
         if !search.is_fast() {
             review.switch = Some(Switch::measure(
                 evaluator,
@@ -227,6 +239,10 @@ impl Review {
                     self.refuted.get_or_insert(refutation.setting);
                     search.reconsider(evaluator, &refutation)?;
                 }
+                Verdict::LacksHeadroom(refutation) => {
+                    self.refuted.get_or_insert(refutation.setting);
+                    search.deny_headroom(evaluator, &refutation)?;
+                }
             }
         }
         Ok(())
@@ -235,6 +251,8 @@ impl Review {
 
 fn add_notes(evaluator: &mut Evaluator<'_>, search: &Search) {
     evaluator.describe_hardware(evaluator.scenario, evaluator.scenario);
+    let (written, header) = (evaluator.scenario, &mut evaluator.header);
+    header.note_restarts(written, &search.scenario);
     if !search.can_delay && search.is_open_loop() {
         let note = "A longer round trip was not tested, because tidegate cannot add latency to existing servers.";
         evaluator.header.notes.push(note.to_owned());
@@ -274,7 +292,7 @@ fn prepare(
     };
     let (sizes, pilot) = if current.window.is_fast() {
         (
-            setting::coarse_flows(config, evaluator.is_live()),
+            setting::coarse_flows(scenario, evaluator.is_live()),
             scenario.clone(),
         )
     } else {
@@ -285,13 +303,15 @@ fn prepare(
         (setting::coarse_in_flight(config), wide.apply(scenario))
     };
     let run_length = RunLength::of_saturation(evaluator, &pilot)?;
-    let scenario = shortened(
-        scenario,
-        run_length.or_offered(scenario),
-        evaluator.is_live(),
-    );
+    let written = scenario;
+    let scenario = shortened(written, run_length.or_offered(written), evaluator.is_live());
     let config = &scenario.config;
+    let full_load = FullLoad::of(written, &scenario);
     Ok(Search {
+        fitting_factor: full_load
+            .as_ref()
+            .map_or(f64::INFINITY, FullLoad::highest_factor),
+        full_load,
         saturated: match setting::FlowBudget::of(config) {
             Some(budget) => {
                 let widest = budget.widest_window() * u64::from(config.stream.count);
@@ -305,12 +325,14 @@ fn prepare(
         outage_sets_p99: false,
         wanted,
         required: wanted,
+        has_dropped_margin: false,
         needs_headroom: margin.factor(Stress::Load) >= 1.0 + HEADROOM,
         tries_one_ack: true,
         round_trip: RoundTrip::new(&scenario, 0.0, evaluator.is_live()),
         can_delay,
         is_predictable: !evaluator.is_live()
-            && workload::is_uniform(config)
+            && workload::is_uniform(&scenario)
+            && workload::is_balanced(config)
             && Window::of(&config.publishers[0]).is_some(),
         baselines: [current, current.client_default()],
         template: if disrupted && current.window.is_fast() {
@@ -325,7 +347,8 @@ fn prepare(
     })
 }
 
-/// A steady load gets the length that suits a study. In the simulator, one that ends soon anyway runs as written.
+/// A steady load, or one with faults and no length, gets the length that suits a study. In the simulator, a
+/// steady one that ends soon anyway runs as written.
 pub(crate) fn shortened(scenario: &Spec, run_length: RunLength, live: bool) -> Spec {
     let config = &scenario.config;
     let seconds = workload::forecast(config).seconds;
@@ -337,7 +360,10 @@ pub(crate) fn shortened(scenario: &Spec, run_length: RunLength, live: bool) -> S
         .filter_map(|fault| fault.from)
         .any(|from| seconds < 3.0 * from.0.as_secs_f64());
     let ends_by_count = !workload::is_open_loop(config) && workload::length(config).is_none();
-    if (workload::is_steady(config) && (live || !is_short)) || (outruns_faults && ends_by_count) {
+    if (workload::is_steady(scenario) && (live || !is_short))
+        || (outruns_faults && ends_by_count)
+        || workload::lacks_length(scenario)
+    {
         run_length.timed(scenario)
     } else {
         scenario.clone()
@@ -445,6 +471,7 @@ impl Tuning {
             objective,
             latency: workload::latency_name(config),
             recommended: best.cloned(),
+            sim_command: review.sim_command.filter(|_| best.is_some()),
             reason: best.map(|best| reason::explain(&search, best)),
             margin: search.is_open_loop().then_some(search.wanted),
             margin_met: search.is_open_loop().then_some(has_margin),

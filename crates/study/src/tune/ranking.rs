@@ -52,6 +52,9 @@ pub(super) struct Candidate {
     /// The part of the margin that is not carried.
     #[serde(skip)]
     pub(super) fails_under: Option<Stress>,
+    /// Whether it failed to carry the least margin on a fresh seed.
+    #[serde(skip)]
+    pub(super) is_denied: bool,
     /// Open loop: the throughput of a closed-loop run.
     #[serde(skip)]
     pub(super) saturation: Option<f64>,
@@ -71,6 +74,7 @@ impl Candidate {
             lost_per_leader_change: None,
             in_doubt_per_leader_change: None,
             fails_under: None,
+            is_denied: false,
             saturation: None,
             samples: Vec::new(),
         }
@@ -184,6 +188,7 @@ impl<'a> Ranking<'a> {
     pub(super) fn holds(&self, candidate: &Candidate) -> bool {
         candidate.summary.status == Status::Ok
             && candidate.has_margin != Some(false)
+            && !candidate.is_denied
             && !(self.needs_headroom && candidate.has_headroom == Some(false))
     }
 

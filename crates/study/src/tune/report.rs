@@ -7,7 +7,8 @@ use tidegate_report::Column;
 use tidegate_report::text::short;
 
 use super::Tuning;
-use super::ranking::{Candidate, HEADROOM};
+use super::margin::Stress;
+use super::ranking::Candidate;
 use super::setting::Setting;
 use super::window::Window;
 use crate::document::{Table, nanoseconds, or_dash, rate};
@@ -30,10 +31,8 @@ impl Study for Tuning {
             document.answer = "No setting meets the objective".to_owned();
             let problem = closest.summary.problem.clone();
             let problem = problem.unwrap_or_else(|| {
-                format!(
-                    "it carries the load, but not {:.0} % more",
-                    HEADROOM * 100.0
-                )
+                let least = self.search.wanted.least().describe(Stress::Load);
+                format!("it works as stated, but does not carry {least}")
             });
             document.details.push(format!(
                 "Closest: {}; {problem}.",
@@ -45,6 +44,7 @@ impl Study for Tuning {
                 self.candidates.iter().flat_map(|one| &one.samples),
             );
             let hopeless = hopeless.or_else(|| super::reason::window_ceiling(&self.search));
+            let hopeless = hopeless.or_else(|| self.full_stream(closest));
             let refuted = "It passed the search but failed on a fresh seed, and no other setting was confirmed.";
             let hopeless = if self.is_refuted {
                 Some(refuted.to_owned())
@@ -120,6 +120,15 @@ impl Study for Tuning {
 }
 
 impl Tuning {
+    /// Explains a stream that the whole load would fill, as stated or with the least margin.
+    fn full_stream(&self, closest: &Candidate) -> Option<String> {
+        let load = self.search.full_load.as_ref()?;
+        let least = self.search.wanted.least().factor(Stress::Load);
+        let fills = self.search.fitting_factor < least
+            || load.problem(closest.summary.throughput()).is_some();
+        fills.then(|| load.advice())
+    }
+
     fn recommend(&self, best: &Candidate, document: &mut Document) {
         let [current, _] = self.search.baselines;
         let verb = if best.setting == current {
@@ -131,6 +140,7 @@ impl Tuning {
         };
         document.answer = format!("{verb} {}", self.describe(best.setting));
         document.success = true;
+        document.sim_command.clone_from(&self.sim_command);
         document.warnings.clone_from(&best.summary.warnings);
         let narrow = self.narrow_margin();
         document

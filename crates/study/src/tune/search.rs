@@ -9,6 +9,7 @@ use super::margin::{Margin, RoundTrip, Stress};
 use super::ranking::{Candidate, HEADROOM, Ranking};
 use super::setting::Setting;
 use crate::sample::{Status, Summary};
+use crate::workload::FullLoad;
 use crate::{Evaluator, Sample, StudyError, Trial, bisect, workload};
 
 /// Flows within this factor of each other are not bisected further.
@@ -37,10 +38,16 @@ pub(super) struct Search {
     pub(super) saturated: Spec,
     /// Its form without faults.
     pub(super) undisrupted: Spec,
+    /// The load as written, if the runs are too short to fill its stream.
+    pub(super) full_load: Option<FullLoad>,
+    /// The multiple of the load that still fits into that stream.
+    pub(super) fitting_factor: f64,
     pub(super) outage_sets_p99: bool,
     pub(super) wanted: Margin,
     /// The same, or the widest margin that a setting has.
     pub(super) required: Margin,
+    /// Whether the settings with that margin did not hold up, so that the best one may have far less.
+    pub(super) has_dropped_margin: bool,
     pub(super) needs_headroom: bool,
     /// Whether one outstanding ack is tried, although it stalls some clients.
     pub(super) tries_one_ack: bool,
@@ -116,6 +123,9 @@ impl Search {
         let grid = sizes.flat_map(|size| self.windows_of_size(*size));
         let settings = grid.chain(self.baselines).collect();
         self.survey(evaluator, &settings)?;
+        if self.required != self.wanted {
+            self.find_widest(evaluator)?;
+        }
         self.refine(evaluator)?;
         self.confirm_finalists(evaluator)?;
         if self.best().is_none() && self.drop_margin() {
@@ -176,16 +186,52 @@ impl Search {
         }
     }
 
+    /// The widest setting that meets the SLO may lie between two of the coarse grid, and it decides the margin.
+    fn find_widest(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
+        let measured = self.candidates.len();
+        loop {
+            let usable = self.ranking().order.into_iter();
+            let widest = usable
+                .filter(|one| one.summary.status == Status::Ok)
+                .max_by(|a, b| {
+                    let by_window = a.window().total_cmp(&b.window());
+                    by_window.then(a.setting.cmp(&b.setting))
+                });
+            let Some(widest) = widest.map(|one| one.setting) else {
+                break;
+            };
+            let mut next = self.refinements([widest].into(), self.resolution(evaluator));
+            next.retain(|other| other.window.size() > widest.window.size());
+            if next.is_empty() {
+                break;
+            }
+            self.measure(evaluator, &next, 1)?;
+        }
+        if self.candidates.len() > measured {
+            self.measure_peaks(evaluator)?;
+            self.narrow_margin(evaluator)?;
+        }
+        Ok(())
+    }
+
+    fn resolution(&self, evaluator: &Evaluator<'_>) -> f64 {
+        if evaluator.is_live() {
+            LIVE_RESOLUTION
+        } else if self.is_fast() {
+            SIM_RESOLUTION
+        } else {
+            IN_FLIGHT_RESOLUTION
+        }
+    }
+
     fn refine(&mut self, evaluator: &mut Evaluator<'_>) -> Result<(), StudyError> {
         loop {
             while self.test_headroom(evaluator, &self.leaders())? {}
-            let next = if evaluator.is_live() {
-                self.refinements(self.leaders(), LIVE_RESOLUTION)
-            } else if self.is_fast() {
-                self.refinements(&self.leaders() | &self.near_misses(), SIM_RESOLUTION)
-            } else {
-                self.refinements(self.leaders(), IN_FLIGHT_RESOLUTION)
-            };
+            let mut leaders = self.leaders();
+            if self.is_fast() && !evaluator.is_live() {
+                leaders.extend(self.near_misses());
+            }
+            let next = self.refinements(leaders, self.resolution(evaluator));
             if next.is_empty() {
                 return Ok(());
             }
@@ -199,17 +245,36 @@ impl Search {
         evaluator: &mut Evaluator<'_>,
         refutation: &Refutation,
     ) -> Result<(), StudyError> {
-        let seed = self
-            .scenario
-            .config
-            .seed
-            .wrapping_add(refutation.repeat as u64);
+        let seed = evaluator.seed_of(&self.scenario, refutation.repeat);
         let rule_out = |candidate: &mut Candidate, sample: Sample| {
             if sample.status != Status::Ok {
                 let problem = sample.problem.map(|why| format!("{why} with seed {seed}"));
                 candidate.rule_out(sample.status, problem, sample.cause);
             }
         };
+        self.replace_best(evaluator, refutation, rule_out)
+    }
+
+    /// The same for a run with the least margin, which a setting only has to carry.
+    pub(super) fn deny_headroom(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        refutation: &Refutation,
+    ) -> Result<(), StudyError> {
+        self.replace_best(evaluator, refutation, |candidate, sample| {
+            if sample.status > Status::MissesSlo {
+                candidate.has_headroom = Some(false);
+                candidate.is_denied = true;
+            }
+        })
+    }
+
+    fn replace_best(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        refutation: &Refutation,
+        rule_out: impl Fn(&mut Candidate, Sample),
+    ) -> Result<(), StudyError> {
         if let Some(refuted) = self.candidates.get_mut(&refutation.setting) {
             rule_out(refuted, refutation.sample.clone());
         }
@@ -254,7 +319,8 @@ impl Search {
             .values()
             .any(|one| one.has_margin == Some(false));
         if admits_more {
-            self.required = Margin::NONE;
+            self.required = self.narrowest_margin();
+            self.has_dropped_margin = true;
             for one in self.candidates.values_mut() {
                 (one.has_margin, one.fails_under) = (None, None);
             }
@@ -406,11 +472,15 @@ impl Search {
         let runs: Vec<(Setting, usize)> = runs
             .filter(|(setting, repeat)| *repeat >= done(*setting))
             .collect();
+        let full_load = self.full_load.clone();
         self.execute(
             evaluator,
             &self.scenario.clone(),
             &runs,
-            |candidate, sample| {
+            |candidate, mut sample| {
+                if let Some(load) = &full_load {
+                    load.judge(&mut sample);
+                }
                 candidate.samples.push(sample);
                 // A stall that only the closed-loop run revealed still counts.
                 let earlier =
@@ -494,10 +564,12 @@ impl Search {
             (margin_has_headroom && one.has_margin == Some(true))
                 || self.is_lightly_loaded(one, Stress::Load, 1.0 + HEADROOM)
         };
-        for (setting, _) in self.open_loop_runs(|one| is_due(one) && has_headroom(one)) {
+        let fits = self.fitting_factor >= 1.0 + HEADROOM;
+        let is_known = |one: &Candidate| !one.is_denied && (!fits || has_headroom(one));
+        for (setting, _) in self.open_loop_runs(|one| is_due(one) && is_known(one)) {
             self.candidates
                 .entry(setting)
-                .and_modify(|one| one.has_headroom = Some(true));
+                .and_modify(|one| one.has_headroom = Some(fits));
         }
         // A setting without the margin is out, unless the margin is dropped. It is then tested again.
         let runs = self.open_loop_runs(|one| {

@@ -248,12 +248,13 @@ pub(super) fn coarse_in_flight(config: &Config) -> Vec<u16> {
 }
 
 /// The flows of the first, coarse pass. None is higher than the server would grant.
-pub(super) fn coarse_flows(config: &Config, live: bool) -> Vec<u16> {
+pub(super) fn coarse_flows(scenario: &Spec, live: bool) -> Vec<u16> {
+    let config = &scenario.config;
     let Some(budget) = FlowBudget::of(config) else {
         return SIM_FLOWS.to_vec();
     };
     // While only some publishers have a batch open, each is granted more.
-    let always_active = workload::is_steady(config) && config.publishers.len() == 1;
+    let always_active = workload::is_steady(scenario) && config.publishers.len() == 1;
     let highest = if always_active {
         budget.share
     } else {

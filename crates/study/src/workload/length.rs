@@ -4,8 +4,9 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{Arrival, Config, Publishers, Spec, WarmUp};
 
+use super::count::{counted_end, ending_early, has_stated_count, lift_count};
 use super::rate::set_arrival;
-use super::{burst_messages, has_disruptions, is_steady, undisrupted};
+use super::{burst_messages, has_disruptions, is_open_loop, is_steady, undisrupted};
 
 /// Length of a run on real servers, unless the user or the shape of the load sets it.
 const LIVE_LENGTH: Time = Time::from_secs(2);
@@ -42,7 +43,7 @@ pub(crate) fn timed(scenario: &Spec, longest: Option<Time>) -> Spec {
     let config = &mut timed.config;
     let shortest = across_zones(scenario);
     let bounded = |length: Time| length.min(longest.unwrap_or(length)).max(shortest);
-    let may_shorten = is_steady(config) && !has_given_length(scenario);
+    let may_shorten = is_steady(scenario) && !has_given_length(scenario);
     let warm_up = config.warm_up.known().unwrap_or(Time::ZERO);
     match (length(config), may_shorten) {
         (_, true) if longest.is_none() => set_length(config, bounded(LIVE_LENGTH)),
@@ -57,10 +58,76 @@ pub(crate) fn timed(scenario: &Spec, longest: Option<Time>) -> Spec {
                 SIM_LENGTH
             };
             let settled = last_change(config).max(warm_up) + margin;
-            run_until(config, length.map_or(settled, |length| length.max(settled)));
+            let stated = length.max(last_counted_end(scenario));
+            run_until(config, stated.map_or(settled, |end| end.max(settled)));
+            keep_stated_counts(config, scenario);
         }
     }
     timed
+}
+
+/// When the last group with a rate has sent the number of messages that the user has stated.
+fn last_counted_end(scenario: &Spec) -> Option<Time> {
+    let groups = scenario.config.publishers.iter().enumerate();
+    groups
+        .filter(|(_, group)| group.rate_per_second.is_some())
+        .filter_map(|(index, _)| counted_end(scenario, index).map(seconds))
+        .max()
+        .filter(|_| !is_steady(scenario))
+}
+
+/// Restores what the counts of `written` say about the load besides its length.
+fn keep_stated_counts(timed: &mut Config, written: &Spec) {
+    let ending_early = ending_early(written);
+    let has_faults = has_disruptions(&written.config);
+    for (index, group) in timed.publishers.iter_mut().enumerate() {
+        let own = &written.config.publishers[index];
+        if ending_early.contains(&index) {
+            (group.messages, group.batches) = (own.messages, own.batches);
+        } else if has_faults && ends_with_its_batch(own) && has_stated_count(written, index) {
+            group.batches = 1;
+        }
+    }
+}
+
+/// Whether a publisher sends nothing more once a fault has ended its batch.
+fn ends_with_its_batch(group: &Publishers) -> bool {
+    group.batches == 1 && group.client.is_fast_ingest()
+}
+
+/// Whether an open loop with faults is ended by the default number of messages, which has no regard for the faults.
+pub(crate) fn lacks_length(scenario: &Spec) -> bool {
+    let config = &scenario.config;
+    let groups = || config.publishers.iter();
+    let has_default_count = groups()
+        .enumerate()
+        .any(|(index, group)| group.batches != 0 && !has_stated_count(scenario, index));
+    has_default_count
+        && has_disruptions(config)
+        && is_open_loop(config)
+        && groups().all(|group| group.arrival != Arrival::Replay)
+}
+
+/// The flags with which the publishers of `written` go on after a fault has ended their batch, if only those of
+/// `studied` do.
+pub(crate) fn restart_flags(written: &Config, studied: &Config) -> Option<String> {
+    let mut flags = Vec::new();
+    let groups = written.publishers.iter().zip(&studied.publishers);
+    for (index, (own, group)) in groups.enumerate() {
+        if ends_with_its_batch(own) && group.batches == 0 {
+            let stop = group.stop?;
+            flags.push(format!(
+                "--set publishers.{index}.stop={stop} --set publishers.{index}.batches=0"
+            ));
+        }
+    }
+    if flags.is_empty() || !has_disruptions(written) {
+        None
+    } else if length(written).is_none() && flags.len() == written.publishers.len() {
+        Some(format!("--duration {}", Span(length(studied)?)))
+    } else {
+        Some(flags.join(" "))
+    }
 }
 
 /// A steady load that runs for `length`, or as much longer as its round trips and bursts need.
@@ -186,11 +253,7 @@ fn set_length(config: &mut Config, length: Time) {
 fn run_until(config: &mut Config, stop: Time) {
     for group in &mut config.publishers {
         group.stop.get_or_insert(Span(stop));
-        // With one batch, `messages` was the length of the run. Otherwise it is the batch size.
-        if group.batches == 1 && !group.client.is_atomic() {
-            group.messages = u32::MAX;
-        }
-        group.batches = 0;
+        lift_count(group);
     }
     // Consumers that need longer have already failed to keep up.
     let burst = burst_messages(config) as f64;

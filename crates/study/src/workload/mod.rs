@@ -1,6 +1,8 @@
 //! A scenario's load: what kind it is, and its variants with another length, rate or round trip.
 
+mod count;
 mod description;
+mod full_load;
 mod length;
 mod rate;
 
@@ -9,10 +11,12 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{Arrival, Config, Fault, FaultAction, PayloadSize, Publishers, Spec};
 
+pub(crate) use self::count::sustain_all_groups;
 pub(crate) use self::description::{ACK_LATENCY, describe, latency_name};
+pub(crate) use self::full_load::FullLoad;
 pub(crate) use self::length::{
-    MAX_SIM_LENGTH, ending_at, has_given_length, lasting, length, saturated_for, seconds,
-    stretched, timed,
+    MAX_SIM_LENGTH, ending_at, has_given_length, lacks_length, lasting, length, restart_flags,
+    saturated_for, seconds, stretched, timed,
 };
 pub(crate) use self::rate::{at_rate, forecast, most_messages, scaled, total_rate};
 
@@ -23,12 +27,21 @@ pub(crate) fn is_open_loop(config: &Config) -> bool {
         .any(|group| group.arrival != Arrival::Closed)
 }
 
-/// Whether every part of the run is like any other, so that it can be shortened.
-pub(crate) fn is_steady(config: &Config) -> bool {
-    !has_disruptions(config) && has_steady_load(config)
+/// Whether an SLO applies to random arrivals, once the load has a rate.
+pub(crate) fn has_random_latency(scenario: &Spec) -> bool {
+    let config = &scenario.config;
+    let is_random = |group: &Publishers| group.arrival == Arrival::Poisson;
+    config.expect.slo.is_some()
+        && (total_rate(config).is_none() || config.publishers.iter().any(is_random))
 }
 
-pub(crate) fn has_steady_load(config: &Config) -> bool {
+/// Whether every part of the run is like any other, so that it can be shortened.
+pub(crate) fn is_steady(scenario: &Spec) -> bool {
+    !has_disruptions(&scenario.config) && has_steady_load(scenario)
+}
+
+pub(crate) fn has_steady_load(scenario: &Spec) -> bool {
+    let config = &scenario.config;
     let is_steady = |group: &Publishers| {
         let offsets = [group.start, group.stagger, group.stop_stagger];
         offsets == [Span::default(); 3]
@@ -39,6 +52,7 @@ pub(crate) fn has_steady_load(config: &Config) -> bool {
             && group.stop == config.publishers[0].stop
     };
     config.publishers.iter().all(is_steady)
+        && count::ending_early(scenario).is_empty()
         && config
             .consumers
             .iter()
@@ -46,11 +60,21 @@ pub(crate) fn has_steady_load(config: &Config) -> bool {
 }
 
 /// Whether the load is steady and all its messages are alike, so that closed-loop throughput bounds its rate.
-pub(crate) fn is_uniform(config: &Config) -> bool {
+pub(crate) fn is_uniform(scenario: &Spec) -> bool {
+    let config = &scenario.config;
     let first = &config.publishers[0];
     let is_alike =
         |group: &Publishers| group.payload == first.payload && group.client == first.client;
-    has_steady_load(config) && config.publishers.iter().all(is_alike)
+    has_steady_load(scenario) && config.publishers.iter().all(is_alike)
+}
+
+/// Whether every publisher and every stream that is used has the same load, so that all saturate together.
+pub(crate) fn is_balanced(config: &Config) -> bool {
+    let (publishers, streams) = (config.publisher_count(), u64::from(config.stream.count));
+    let rate = config.publishers[0].rate_per_second;
+    let mut groups = config.publishers.iter();
+    groups.all(|group| group.rate_per_second == rate)
+        && (publishers < streams || publishers.is_multiple_of(streams))
 }
 
 /// Whether the scenario has faults other than a permanently slow or narrow link or disk.

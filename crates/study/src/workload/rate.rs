@@ -7,7 +7,7 @@ use super::mean_payload;
 use crate::Forecast;
 
 /// For a forecast, load without a rate is assumed to reach the lower of these, in messages and in bytes per second.
-const ASSUMED_RATE: f64 = 1e5;
+pub(super) const ASSUMED_RATE: f64 = 1e5;
 const ASSUMED_BYTE_RATE: f64 = 5e8;
 
 pub(super) fn set_arrival(group: &mut Publishers, arrival: Arrival, rate: Option<f64>) {

@@ -1,0 +1,287 @@
+//! Studies run the load that the user wrote, and `sim` agrees with their answers.
+
+use std::fmt::Write as _;
+
+use serde_json::Value;
+
+use crate::sandbox::{CommandOutput, Sandbox};
+
+const KILL: &str = r#"--set faults=[{action="kill",role="leader",from="2s",until="5s"}]"#;
+
+fn run(sandbox: &Sandbox, command: &str) -> CommandOutput {
+    sandbox.run(&command.split_whitespace().collect::<Vec<_>>())
+}
+
+fn json(sandbox: &Sandbox, command: &str, code: i32) -> Value {
+    let output = run(sandbox, &format!("{command} --json"));
+    output.expect(code).document()
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap()
+}
+
+/// A scenario `s.toml` with a round trip of 20 ms, and a group of two publishers with a flow of 10 for each of `groups`.
+fn scenario(start: &str, groups: &[&str]) -> Sandbox {
+    let mut text = format!("network.latency = '10ms'\n{start}\n");
+    for (index, keys) in groups.iter().enumerate() {
+        let group = "count = 2\nflow = 10\narrival = 'constant'";
+        writeln!(text, "[[publishers]]\nname = 'g{index}'\n{group}\n{keys}").unwrap();
+    }
+    Sandbox::with(&[("s.toml", &text)])
+}
+
+/// Runs the `sim` command of a study, and returns its runs.
+fn check(sandbox: &Sandbox, study: &Value) -> Vec<Value> {
+    let command = study["sim_command"].as_str().unwrap();
+    // Quoted words may contain spaces, but no quotes.
+    let parts = command.split('\'').enumerate();
+    let words = parts.flat_map(|(index, part)| {
+        if index % 2 == 1 {
+            vec![part]
+        } else {
+            part.split_whitespace().collect()
+        }
+    });
+    let words: Vec<&str> = words.skip(1).chain(["--json"]).collect();
+    let result = sandbox.run(&words).expect(0).document();
+    result["runs"].as_array().unwrap().clone()
+}
+
+#[test]
+fn a_load_that_fills_its_stream_is_not_carried() {
+    // The load has 360,000 messages, of which each publisher's subject gets half.
+    for (limit, key) in [
+        ("max_bytes = '300MB'", "max_bytes"),
+        ("max_messages = 280000", "max_messages"),
+        (
+            "max_messages_per_subject = 140000, discard_new_per_subject = true",
+            "max_messages_per_subject",
+        ),
+    ] {
+        let stream = format!("stream = {{ storage = 'memory', discard = 'new', {limit} }}");
+        let sandbox = scenario(&stream, &["rate_per_second = 300\nstop = '10m'"]);
+        let found = json(&sandbox, "capacity s.toml --strict", 1);
+        assert_eq!(found["need_met"], false);
+        assert_eq!(found["limited_by"], "stream");
+        let rate = number(&found["max_rate_per_second"]);
+        assert!((430.0..475.0).contains(&rate), "{key}: {rate}");
+        let tuned = run(&sandbox, "tune s.toml --set server.flow_total=20").expect(1);
+        let problem = format!("the whole load exceeds stream.{key},");
+        assert!(tuned.out.contains(&problem), "{}", tuned.out);
+    }
+}
+
+#[test]
+fn the_stream_bounds_the_limits_of_a_setting() {
+    let stream = "stream = { discard = 'new', max_messages = 168000 }";
+    let sandbox = scenario(stream, &["rate_per_second = 100\nstop = '10m'"]);
+    let tuned = json(&sandbox, "tune s.toml", 0);
+    let rate = number(&tuned["limits"]["rate_per_second"]);
+    assert!((240.0..=280.0).contains(&rate), "{rate}");
+    assert_eq!(tuned["margin_met"], false);
+}
+
+#[test]
+fn a_stated_count_that_fills_the_stream_has_no_capacity() {
+    let stream = "stream = { discard = 'new', max_messages = 500000 }";
+    let sandbox = scenario(stream, &["rate_per_second = 600\nmessages = 300000"]);
+    let text = run(&sandbox, "capacity s.toml").expect(1).out;
+    assert!(text.contains("exceeds stream.max_messages"), "{text}");
+}
+
+/// Asserts that the only point of a sweep with `vary` is the run of `sim` with `flags`.
+#[track_caller]
+fn assert_same_run(sandbox: &Sandbox, load: &str, vary: &str, flags: &str) {
+    let swept = json(sandbox, &format!("sweep {load} {vary} --repeats 1"), 0);
+    let alone = run(sandbox, &format!("sim {load} {flags} --json")).document();
+    assert_eq!(
+        swept["points"][0]["throughput_per_second"]["mean"],
+        alone["throughput"]["messages_per_second"],
+        "{vary}"
+    );
+}
+
+#[test]
+fn the_seed_flag_leaves_random_faults_alone() {
+    let load = r#"--publishers 2 --rate 1k --duration 2s --replicas 3 --seed 4
+        --set faults=[{action="slow",delay="50ms",from="100ms",until="400ms",every="1s",random=true}]"#;
+    let sandbox = Sandbox::new();
+    assert_same_run(&sandbox, load, "--vary flow=5", "--flow 5");
+
+    let found = json(
+        &sandbox,
+        &format!("capacity {load} --flow 20 --rtt 20ms"),
+        0,
+    );
+    assert_eq!(found["seed"], 4);
+    assert_confirming_runs_repeat(&sandbox, &found);
+}
+
+#[test]
+fn a_point_has_the_load_of_sim() {
+    let groups = [
+        "rate_per_second = 100\nstop = '1s'",
+        "rate_per_second = 300\nstart = '2s'\nstop = '3s'",
+    ];
+    let sandbox = scenario("", &groups);
+    for (load, vary, flags) in [
+        (
+            "s.toml --rate 1k",
+            "--vary publishers.0.count=8",
+            "--set publishers.0.count=8",
+        ),
+        (
+            "--rate 1k --duration 2s --set rate_per_second=50",
+            "--vary publishers=5",
+            "--publishers 5",
+        ),
+        (
+            "--client atomic --messages 100 --set publishers.0.count=7",
+            "--vary publishers=1",
+            "--set publishers.0.count=1",
+        ),
+    ] {
+        assert_same_run(&sandbox, load, vary, flags);
+    }
+}
+
+#[test]
+fn each_point_has_its_own_slo() {
+    let sandbox = Sandbox::new();
+    let load =
+        r#"--flow 5 --rtt 20ms --rate 200 --duration 1s --vary expect.slo="p99<1ms","p99<1s""#;
+    let swept = json(&sandbox, &format!("sweep {load}"), 0);
+    assert_eq!(swept["points"][0]["status"], "misses-slo");
+    assert_eq!(swept["points"][1]["status"], "ok");
+    let found = json(&sandbox, &format!("capacity {load}"), 0);
+    assert_eq!(found["points"][0]["max_rate_per_second"], Value::Null);
+    assert!(found["points"][1]["max_rate_per_second"].is_number());
+}
+
+#[test]
+fn unequal_groups_get_the_least_margin() {
+    let groups = [
+        "rate_per_second = 200\nstop = '2s'",
+        "rate_per_second = 2000\nstop = '2s'",
+    ];
+    let sandbox = scenario("", &groups);
+    let tuned = json(&sandbox, "tune s.toml --slo p99<100ms", 0);
+    // 20 % more load needs 48 messages per round trip, and a flow of 20 misses the SLO.
+    let flow = number(&tuned["recommended"]["flow"]);
+    assert!((17.0..20.0).contains(&flow), "{flow}");
+    assert!(number(&tuned["limits"]["load_factor"]) >= 1.2);
+    assert_eq!(tuned["margin_met"], false);
+    // The flows that meet this SLO carry the load, and less than 10 % more.
+    for margin in ["50%", "10%"] {
+        let command = format!("tune s.toml --slo p99<83ms --margin {margin}");
+        assert_eq!(json(&sandbox, &command, 1)["recommended"], Value::Null);
+    }
+}
+
+#[test]
+fn a_fault_that_more_load_triggers_narrows_the_margin() {
+    // A flow of 4 stays just below this many acks at the stated load, and the server grants at most 6.
+    let fault = r#"--set faults=[{action="kill",after="flow-ack",nth=500,until="2s"}]"#;
+    let load = "--rate 100 --replicas 3 --rtt 20ms --duration 20s --set server.flow_total=6";
+    let command = format!("tune {load} {fault} --slo p99<200ms --repeats 1");
+    let tuned = json(&Sandbox::new(), &command, 0);
+    let factor = number(&tuned["limits"]["load_factor"]);
+    assert!((1.2..1.5).contains(&factor), "{factor}");
+    assert_eq!(tuned["margin_met"], false);
+}
+
+#[test]
+fn slow_sync_publishers_get_their_capacity() {
+    let sandbox = Sandbox::new();
+    for (load, holds) in [("2 --rtt 20ms", 16.0), ("5 --rtt 10ms", 245.0)] {
+        let command = format!("capacity --client sync --slo p99<50ms --publishers {load}");
+        let found = json(&sandbox, &command, 0);
+        let rate = number(&found["max_rate_per_second"]);
+        assert!(rate >= 0.9 * holds, "{load}: {rate}");
+        let command = found["sim_command"].as_str().unwrap().replace('\'', "");
+        let (flags, _) = command.split_once("--seeds").unwrap();
+        let fresh = format!("{} --seeds 501..520 --json", &flags["tidegate".len()..]);
+        let result = run(&sandbox, &fresh).document();
+        let runs = result["runs"].as_array().unwrap().iter();
+        assert!(runs.filter(|run| run["expected"] == true).count() >= 19);
+    }
+}
+
+#[test]
+fn capacity_names_slow_consumers() {
+    let load = "capacity --publishers 2 --rtt 10ms --flow 10 --consumers 1 --duration 4s --slo e2e_p99<200ms";
+    for (processing_time, limit) in [("2ms", "consumers"), ("10us", "window")] {
+        let command = format!("{load} --set consumers.0.processing_time={processing_time}");
+        assert_eq!(json(&Sandbox::new(), &command, 0)["limited_by"], limit);
+    }
+}
+
+/// Asserts that the `sim` command of a capacity gives the runs that confirmed it.
+#[track_caller]
+fn assert_confirming_runs_repeat(sandbox: &Sandbox, found: &Value) {
+    let checks = found["checks"].as_array().unwrap();
+    for run in check(sandbox, found) {
+        let is_same = |check: &Value| {
+            check["seed"] == run["seed"]
+                && check["rate_per_second"] == found["max_rate_per_second"]
+                && check["throughput_per_second"] == run["throughput"]["messages_per_second"]
+        };
+        assert!(checks.iter().any(is_same), "{}", found["sim_command"]);
+    }
+}
+
+#[test]
+fn studies_agree_on_a_load_with_faults() {
+    let sandbox = Sandbox::new();
+    let load = format!(
+        "--replicas 3 --storage memory --rtt 20ms --rate 50 --flow 2 --set server.flow_total=4 \
+         --set ack_timeout=30s --set ping_interval=250ms {KILL}"
+    );
+    let found = json(&sandbox, &format!("capacity {load}"), 0);
+    let tuned = json(&sandbox, &format!("tune {load}"), 0);
+    assert_eq!(found["need_met"], true);
+    for study in [&found, &tuned] {
+        let note = "start a new batch after a failed one; `sim` runs that load with --duration 20s";
+        assert!(study["notes"].to_string().contains(note), "{study}");
+    }
+    assert_confirming_runs_repeat(&sandbox, &found);
+    assert_eq!(check(&sandbox, &tuned).len(), 5);
+
+    // With one batch as the stated load, a publisher sends nothing after the gap.
+    for study in ["capacity", "tune"] {
+        json(&sandbox, &format!("{study} {load} --messages 1000"), 1);
+    }
+}
+
+#[test]
+fn the_sim_command_repeats_a_capacity() {
+    let groups = ["rate_per_second = 50", "rate_per_second = 150"];
+    let sandbox = scenario("expect.lost = 3", &groups);
+    for load in [
+        "s.toml --slo p99<500ms",
+        "--flow 5 --rtt 20ms --nodes 1 --slo e2e_p99<100ms",
+    ] {
+        let found = json(&sandbox, &format!("capacity {load} --duration 2s"), 0);
+        assert_confirming_runs_repeat(&sandbox, &found);
+    }
+    let summary = run(&sandbox, "capacity --flow 5 --rtt 20ms").expect(0).out;
+    assert!(summary.contains("\ncheck  tidegate sim "), "{summary}");
+    assert!(summary.lines().count() <= 40, "{summary}");
+}
+
+#[test]
+fn a_few_messages_are_no_sustained_load() {
+    let groups = [
+        "rate_per_second = 200\nmessages = 3000",
+        "rate_per_second = 2000\nmessages = 100",
+    ];
+    let sandbox = scenario("", &groups);
+    let tuned = json(&sandbox, "tune s.toml --slo p99<100ms", 0);
+    // A sustained 2,000 msg/s would need a flow of 14.
+    assert!(number(&tuned["recommended"]["flow"]) < 13.0, "{tuned}");
+    assert_eq!(check(&sandbox, &tuned)[0]["totals"]["published"], 6_200);
+    let command = "capacity s.toml --slo p99<100ms --flow 12 --outstanding-acks 3";
+    let found = json(&sandbox, command, 0);
+    assert_eq!(found["need_met"], true);
+}
