@@ -50,7 +50,7 @@ fn async_window_covers_twice_the_round_trip() {
         fast["flow"], fast["outstanding_acks"]
     );
     assert!(
-        summary.contains(&format!("Fast ingest with {setting} would")),
+        summary.contains(&format!("With fast ingest, use {setting}.")),
         "{summary}"
     );
     for chart in ["latency", "throughput", "switch"] {
@@ -84,6 +84,12 @@ fn comparison_matches_separate_runs() {
     let share = in_doubt("before") / (2.0 * number(in_flight));
     assert!((0.2..=1.1).contains(&share), "{summary}");
     assert_eq!(in_doubt("after"), 0.0, "{summary}");
+    // What an async publisher loses depends on the length of the election, which these runs do not include.
+    assert_eq!(tuned["recommended"]["lost_per_leader_change"], Value::Null);
+    assert!(
+        summary.contains("That setting suits this load"),
+        "{summary}"
+    );
     let cpu = |side: &str| number(&switch[side]["server_cpu_ns_per_message"]);
     assert!(cpu("after") < cpu("before"), "{summary}");
 }
@@ -94,6 +100,23 @@ fn limits_cover_a_margin_that_is_met() {
     let (summary, tuned, _) = tune(&format!("{load} --set warm_up=100ms"), 0);
     assert_eq!(tuned["margin_met"], true, "{summary}");
     assert!(number(&tuned["limits"]["load_factor"]) >= 1.5, "{summary}");
+}
+
+#[test]
+fn bursts_are_compared_as_batches_of_their_own() {
+    let load = "--publishers 2 --size 128 --rate 2k --rtt 20ms --set burst=1000";
+    let (summary, tuned, _) = tune(&format!("--client async {load}"), 0);
+    let switch = &tuned["fast_ingest"];
+    assert_eq!(switch["commits_each_burst"], true, "{summary}");
+    assert!(
+        summary.contains("commit a batch after each burst"),
+        "{summary}"
+    );
+    let widest =
+        "--flow 500 --outstanding-acks 3 --set messages=1000 --duration 10s --set warm_up=2s";
+    let run = json(&format!("sim {load} {widest}"), 0);
+    let ratio = number(&switch["after"]["p99_ns"]) / number(&run["response_time_ns"]["p99"]);
+    assert!((0.5..1.2).contains(&ratio), "{summary}");
 }
 
 #[test]

@@ -84,7 +84,7 @@ impl Tuning {
         sentences
     }
 
-    fn figures(&self) -> [Figure; 4] {
+    fn figures(&self) -> [Figure; 5] {
         let throughput = if self.search.is_open_loop() {
             "the peak throughput"
         } else {
@@ -121,6 +121,15 @@ impl Tuning {
                 name: "the loss per leader change",
                 value: |one| one.lost_per_leader_change,
                 show: |lost| format!("{} messages", count(lost as u64)),
+                higher_is_better: false,
+            },
+            Figure {
+                name: "the number of messages in doubt after a leader change",
+                value: |one| {
+                    let in_doubt = one.in_doubt_per_leader_change;
+                    in_doubt.filter(|_| !one.setting.window.is_fast())
+                },
+                show: |in_doubt| count(in_doubt as u64),
                 higher_is_better: false,
             },
         ]

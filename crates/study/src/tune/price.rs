@@ -65,7 +65,11 @@ impl Search {
             })?;
         }
         let changes: usize = samples.iter().map(|sample| sample.leader_changes).sum();
+        // A fast batch waits for the new leader. Other publishers keep sending, and those messages are refused for as
+        // long as the election lasts, which the short runs above do not cover.
+        let is_complete = has_changes || setting.window.is_fast();
         let lost: Option<u64> = samples.iter().map(|sample| sample.lost).sum();
+        let lost = lost.filter(|_| is_complete);
         let in_doubt: u64 = samples.iter().map(|sample| sample.unacknowledged).sum();
         let per_change =
             |messages: u64| (changes > 0).then(|| (messages as f64 / changes as f64).round());

@@ -43,10 +43,11 @@ pub(super) struct Candidate {
     /// The p99 of the same load without its faults, if an outage decides the p99 with them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) p99_without_faults_ns: Option<f64>,
-    /// The messages lost when the leader is killed. It is measured only for the recommendation and the current setting.
+    /// The messages lost when the leader is killed. It is measured only for the recommendation and the current setting, and
+    /// for async and sync publishers only if the scenario has such a fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost_per_leader_change: Option<f64>,
-    /// The messages whose fate their publishers then do not learn.
+    /// The messages whose fate their publishers do not learn when the leader is killed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) in_doubt_per_leader_change: Option<f64>,
     /// The part of the margin that is not carried.

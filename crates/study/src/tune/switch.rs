@@ -16,7 +16,7 @@ use crate::document::{Table, change, enumerate, nanoseconds, or_dash, rate};
 use crate::estimate::{Estimate, show};
 use crate::header::Header;
 use crate::sample::Status;
-use crate::{Evaluator, StudyError};
+use crate::{Evaluator, StudyError, workload};
 
 /// A peak throughput is uncertain by about this much, so a smaller difference is no reason to switch.
 const NOTABLE_CHANGE: f64 = 0.1;
@@ -30,6 +30,8 @@ pub(super) struct Switch {
     pub(super) limits: Option<Limits>,
     /// Whether it has the margin. Null for a closed loop, or without such a setting.
     margin_met: Option<bool>,
+    /// Whether that setting is for publishers that commit a batch after each burst.
+    commits_each_burst: bool,
     /// Why there is no such setting.
     problem: Option<String>,
     /// The figures with the recommended window of the present client. Null if none is recommended.
@@ -127,12 +129,41 @@ impl Switch {
         margin: Option<Margin>,
     ) -> Result<Self, StudyError> {
         let before = best.map(|best| Figures::of(present, best));
+        let fast = with_fast_ingest(evaluator.scenario);
+        let one_batch = Self::of(evaluator, &fast, before, margin)?;
+        // Within one batch, the end of a burst waits for the next burst to complete its flow.
+        let Some(batched) = with_a_batch_per_burst(&fast) else {
+            return Ok(one_batch);
+        };
+        let per_burst = Self {
+            commits_each_burst: true,
+            ..Self::of(evaluator, &batched, before, margin)?
+        };
+        let p99 = |switch: &Self| {
+            switch
+                .after
+                .and_then(|it| it.p99_ns)
+                .unwrap_or(f64::INFINITY)
+        };
+        Ok(if p99(&per_burst) < p99(&one_batch) {
+            per_burst
+        } else {
+            one_batch
+        })
+    }
+
+    fn of(
+        evaluator: &mut Evaluator<'_>,
+        fast: &Spec,
+        before: Option<Figures>,
+        margin: Option<Margin>,
+    ) -> Result<Self, StudyError> {
         let without_setting = |problem: String| Self {
             problem: Some(problem),
             before,
             ..Self::default()
         };
-        let (search, review) = match tune_fast_ingest(evaluator, margin) {
+        let (search, review) = match tune_fast_ingest(evaluator, fast, margin) {
             Ok(found) => found,
             // An existing stream or an older server may not take fast batches.
             Err(StudyError::Usage(why)) => return Ok(without_setting(why)),
@@ -160,11 +191,27 @@ impl Switch {
             let problem = self.problem.as_deref().unwrap_or_default();
             return vec![format!("Fast ingest is no alternative here: {problem}.")];
         };
-        let mut sentences = vec![self.verdict(&best.setting.window.keys())];
+        let mut keys = best.setting.window.keys();
         if let Some(ping) = best.setting.ping_interval {
             let timeout = best.setting.ack_timeout;
+            keys = format!("{keys}, ack_timeout = \"{timeout}\", ping_interval = \"{ping}\"");
+        }
+        let commits = if self.commits_each_burst {
+            ", and commit a batch after each burst"
+        } else {
+            ""
+        };
+        let mut sentences = vec![
+            self.verdict(),
+            format!("With fast ingest, use {keys}{commits}."),
+        ];
+        let needs_other_window = self.after.is_some_and(|after| {
+            best.peak() * (1.0 + NOTABLE_CHANGE) < after.highest_throughput_per_second
+        });
+        if needs_other_window {
             sentences.push(format!(
-                "That assumes ack_timeout = \"{timeout}\" and ping_interval = \"{ping}\", with which it outlasts an election."
+                "That setting suits this load, and peaks at {}; the highest throughput needs a larger window.",
+                rate(best.peak())
             ));
         }
         if self.margin_met == Some(false) {
@@ -173,14 +220,14 @@ impl Switch {
         sentences
     }
 
-    fn verdict(&self, setting: &str) -> String {
+    fn verdict(&self) -> String {
         let subject = if self.is_prediction {
-            format!("In the simulator, fast ingest with {setting}")
+            "In the simulator, switching to fast ingest"
         } else {
-            format!("Fast ingest with {setting}")
+            "Switching to fast ingest"
         };
         if self.before.is_none() {
-            return format!("{subject} meets the objective.");
+            return format!("{subject} would meet the objective.");
         }
         let (mut gains, mut costs) = (Vec::new(), Vec::new());
         for metric in &METRICS {
@@ -272,11 +319,11 @@ fn whole_percent(change: f64) -> String {
 
 fn tune_fast_ingest(
     evaluator: &mut Evaluator<'_>,
+    scenario: &Spec,
     margin: Option<Margin>,
 ) -> Result<(Search, Review), StudyError> {
-    let scenario = with_fast_ingest(evaluator.scenario);
-    evaluator.check(&scenario)?;
-    let mut search = prepare(evaluator, &scenario, margin)?;
+    evaluator.check(scenario)?;
+    let mut search = prepare(evaluator, scenario, margin)?;
     search.tries_one_ack = false;
     evaluator.runner.revise(super::forecast(&search).runs);
     search.run(evaluator)?;
@@ -306,6 +353,19 @@ fn with_fast_ingest(scenario: &Spec) -> Spec {
         }
     }
     fast
+}
+
+/// The same load with one batch for each burst. `None` if no fast-ingest group has several bursts.
+fn with_a_batch_per_burst(fast: &Spec) -> Option<Spec> {
+    let mut batched = fast.clone();
+    for group in &mut batched.config.publishers {
+        let bursts = workload::message_count(group).map(|count| count / f64::from(group.burst));
+        if group.client.is_fast_ingest() && group.burst > 1 && bursts.is_none_or(|it| it > 1.0) {
+            group.messages = group.burst;
+            group.batches = bursts.map_or(0, |bursts| bursts.ceil() as u32);
+        }
+    }
+    (batched.config != fast.config).then_some(batched)
 }
 
 fn why_none(search: &Search) -> String {

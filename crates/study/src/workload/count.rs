@@ -11,7 +11,7 @@ use super::rate::ASSUMED_RATE;
 const TOGETHER: f64 = 0.9;
 
 /// The messages of each publisher, unless only time ends them.
-pub(super) fn message_count(group: &Publishers) -> Option<f64> {
+pub(crate) fn message_count(group: &Publishers) -> Option<f64> {
     let is_limited = group.batches != 0 && group.messages != u32::MAX;
     is_limited.then(|| f64::from(group.batches) * f64::from(group.messages))
 }

@@ -11,7 +11,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{Arrival, Config, Fault, FaultAction, PayloadSize, Publishers, Spec};
 
-pub(crate) use self::count::sustain_all_groups;
+pub(crate) use self::count::{message_count, sustain_all_groups};
 pub(crate) use self::description::{ACK_LATENCY, describe, latency_name};
 pub(crate) use self::full_load::FullLoad;
 pub(crate) use self::length::{
