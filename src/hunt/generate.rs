@@ -7,11 +7,11 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::document::{entries, items};
-use super::program::{UNVARIED, known_bugs};
+use super::program::{UNVARIED, atomic_failures, known_bugs};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::{Generator, Seed};
 use tidegate_core::units::Span;
-use tidegate_scenario::{Arrival, Config, FaultAction, SyncPolicy};
+use tidegate_scenario::{Arrival, ClientKind, Config, FaultAction, SyncPolicy};
 
 const MILLISECOND: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
@@ -126,6 +126,21 @@ pub(super) fn known_bug(fixed: &Value, seed: u64) -> Option<Vec<Edit>> {
     Some(edits)
 }
 
+/// Like [`known_bug`], for a program that publishes atomic batches.
+pub(super) fn atomic_failure(fixed: &Value, config: &Config, seed: u64) -> Option<Vec<Edit>> {
+    const MESSAGES: u64 = 5;
+    let mut groups = config.publishers.iter();
+    let group = groups.position(|group| group.client.is_atomic())?;
+    let messages = fixed["publishers"][group]["messages"].as_u64();
+    let messages = messages.unwrap_or(MESSAGES);
+    let index = usize::try_from(seed.checked_sub(1)?).ok()?;
+    let failure = atomic_failures(messages).into_iter().nth(index)?;
+    let base = json!({ "publisher": { "messages": messages } });
+    let mut edits = directed(group, fixed, &base);
+    edits.extend(directed(group, fixed, &failure));
+    Some(edits)
+}
+
 /// The edits for two healthy situations that random settings rarely reach: a granted flow far below the request, and
 /// a batch that outlasts the ack timeout although every ack is prompt.
 pub(super) fn fault_free(fixed: &Value, config: &Config, seed: u64) -> Option<Vec<Edit>> {
@@ -190,6 +205,7 @@ fn directed(group: usize, fixed: &Value, situation: &Value) -> Vec<Edit> {
 /// The properties of a publisher group that faults are scaled to. Times are in microseconds.
 #[derive(Clone, Copy)]
 struct GroupScale {
+    is_atomic: bool,
     publishers: u64,
     messages: u64,
     flow: u64,
@@ -254,6 +270,14 @@ impl Sampler<'_> {
         if group.client.commits() {
             self.word(section, "commit", 2, &["message"]);
         }
+        if group.client == ClientKind::Atomic {
+            let acks = [
+                json!({ "ack_first": false }),
+                json!({ "ack_every": self.position(messages) }),
+            ];
+            let acks = &acks[self.pick(&[0, 1])];
+            self.sometimes(2, section, || json!({ "atomic": acks }));
+        }
         self.word(section, "payload", 8, &["16B", "128B", "16KiB"]);
         self.word(section, "stagger", 8, &["1ms", "50ms", "2s"]);
         let timeout = self.pick(&[1, 2, 12, 20]) * SECOND;
@@ -292,14 +316,20 @@ impl Sampler<'_> {
             section,
             || json!({ "outside_stream": true, "subject": "no-stream" }),
         );
-        if self.one_in(4) {
-            let rule = self.header_rule(messages, window, replicas);
+        // That crate refuses these headers itself, without saying why.
+        if group.client != ClientKind::JetstreamExtraAtomic && self.one_in(4) {
+            let mut rule = self.header_rule(messages, window, replicas);
+            // A program rightly takes error 10201 to mean that an earlier attempt has stored its batch.
+            if group.client.is_atomic() && rule["name"] == "Nats-Msg-Id" {
+                rule["name"] = "Nats-Expected-Last-Msg-Id".into();
+            }
             self.set(section, json!({ "headers": [rule] }));
         } else {
             self.sometimes(12, section, || json!({ "message_ids": true }));
         }
         let end = microseconds(group.start) + (messages * batches).saturating_mul(SECOND) / rate;
         GroupScale {
+            is_atomic: group.client.is_atomic(),
             publishers,
             messages,
             flow,
@@ -357,11 +387,20 @@ impl Sampler<'_> {
         // These are constants in nats-server. Low values let short runs reach snapshots and overruns.
         if replicas > 1 && synthetic {
             self.sometimes(8, Table("raft"), || json!({ "snapshot_entries": 8 }));
-            self.sometimes(
-                8,
-                Table("raft"),
-                || json!({ "batch_entries": 1, "overrun": 20, "overrun_resume": 2 }),
-            );
+            // A follower applies an atomic batch only when it has all of it, so one that spans more entries than
+            // these limits would pause it for ever. With the real limits, no batch is that long.
+            if !self
+                .config
+                .publishers
+                .iter()
+                .any(|it| it.client.is_atomic())
+            {
+                self.sometimes(
+                    8,
+                    Table("raft"),
+                    || json!({ "batch_entries": 1, "overrun": 20, "overrun_resume": 2 }),
+                );
+            }
         }
         let syncs = self.sometimes(10, Table("disk"), || json!({ "sync": "always" }))
             || self
@@ -398,18 +437,24 @@ impl Sampler<'_> {
 
     fn frame_fault(&mut self, scale: GroupScale) -> Value {
         let action = self.pick(&["drop", "drop", "drop", "duplicate", "duplicate", "delay"]);
-        let frame = self.pick(&[
-            "message",
-            "message",
-            "message",
-            "flow-ack",
-            "flow-ack",
-            "pub-ack",
-            "gap",
-            "flow-error",
-            "eob",
-            "ping",
-        ]);
+        let frame = self.pick(if scale.is_atomic {
+            &[
+                "message", "message", "flow-ack", "pub-ack", "pub-ack", "eob",
+            ]
+        } else {
+            &[
+                "message",
+                "message",
+                "message",
+                "flow-ack",
+                "flow-ack",
+                "pub-ack",
+                "gap",
+                "flow-error",
+                "eob",
+                "ping",
+            ]
+        });
         let mut fault =
             json!({ "action": action, "frame": frame, "nth": self.occurrence(frame, scale) });
         if self.one_in(5) {
@@ -499,11 +544,17 @@ impl Sampler<'_> {
         let trigger = if follows_fault && self.one_in(3) {
             if cluster.replicas > 1 && self.one_in(2) {
                 Some("leader-elected")
+            } else if scale.is_atomic {
+                Some("commit")
             } else {
                 Some(self.pick(&["ping", "gap"]))
             }
         } else if self.one_in(6) {
             None
+        } else if scale.is_atomic {
+            Some(self.pick(&[
+                "message", "message", "commit", "commit", "commit", "pub-ack",
+            ]))
         } else {
             Some(self.pick(&[
                 "message", "message", "message", "flow-ack", "flow-ack", "commit", "commit",
@@ -531,6 +582,7 @@ impl Sampler<'_> {
     fn occurrence(&mut self, frame: &str, scale: GroupScale) -> u64 {
         match frame {
             "message" => self.position(scale.messages),
+            "flow-ack" if scale.is_atomic => 1,
             "flow-ack" => self.position(scale.messages / scale.flow + scale.publishers.min(4)),
             _ => 1,
         }

@@ -15,9 +15,10 @@ use tidegate_scenario::{Config, GapSetting};
 use tidegate_sim::{RunControl, simulate_on, simulate_program};
 
 /// The keys of a publisher that a hunt does not vary for a program.
-pub(super) const UNVARIED: [&str; 6] = [
+pub(super) const UNVARIED: [&str; 7] = [
     "ack_timeout",
     "arrival",
+    "atomic",
     "message_ids",
     "pauses",
     "payload",
@@ -32,6 +33,7 @@ const DRY_RUN_FLOW: u16 = 3;
 #[derive(Default)]
 pub(super) struct DryRun {
     first: Option<(BatchNumber, u16, GapMode)>,
+    is_atomic: bool,
     messages: u32,
     is_committed: bool,
     has_no_responders: bool,
@@ -76,8 +78,15 @@ impl DryRun {
             .seen
             .findings;
         let mut groups = trial.publishers.iter();
+        let has_fast_group = groups.clone().any(|group| group.client.is_fast_ingest());
         match findings.violations.first() {
             Some(crash) if dry_run.first.is_none() => Err(format!("--exec: {}", crash.message)),
+            _ if dry_run.is_atomic && has_fast_group => {
+                Err("--exec: the command publishes atomic batches; add --client atomic".to_owned())
+            }
+            _ if !dry_run.is_atomic && !has_fast_group => {
+                Err("--exec: the command publishes fast batches; use --client fast".to_owned())
+            }
             _ if dry_run.has_no_responders && !groups.any(|group| group.outside_stream) => Err(
                 "--exec: no stream has the command's subject; publish to TIDEGATE_SUBJECT, or set \
                  stream.subjects and the publisher's subject"
@@ -103,7 +112,7 @@ impl DryRun {
             if self.has_own_length() {
                 group["messages"] = self.messages.into();
             }
-            if let Some((_, flow, gap)) = self.first {
+            if let Some((_, flow, gap)) = self.first.filter(|_| !self.is_atomic) {
                 if flow != DRY_RUN_FLOW {
                     group["flow"] = flow.into();
                 }
@@ -121,6 +130,7 @@ impl Observer for DryRun {
             batch, flow, gap, ..
         } = *event
         {
+            self.is_atomic |= self.first.is_none() && event.starts_atomic_batch();
             self.first.get_or_insert((batch, flow, gap));
         }
         if self.first.map(|(batch, ..)| batch) != event.batch() {
@@ -171,5 +181,29 @@ pub(super) fn known_bugs(last: u64, flow: u64) -> Vec<Value> {
         json!({ "stream": { "allow_batched": false } }),
         json!({ "publisher": { "messages": 3 }, "stream": { "replicas": 3 } }),
         json!({ "publisher": { "messages": 3 }, "stream": { "replicas": 3 }, "network": { "route_latency": "1s" } }),
+    ]
+}
+
+/// The situations in which an atomic batch of `last` messages fails, or is stored without its publisher's knowledge.
+pub(super) fn atomic_failures(last: u64) -> Vec<Value> {
+    let drop = |frame: &str, nth: u64| json!([{ "action": "drop", "frame": frame, "nth": nth }]);
+    let middle = last.div_ceil(2);
+    let rejected = json!([{ "from": 1, "to": 1, "name": "Nats-Expected-Last-Sequence", "value": "999999999" }]);
+    // The commit is stored after 50 ms, and its PubAck would arrive after 100 ms.
+    let cut_reply = json!([
+        { "action": "slow", "from": "0s", "delay": "50ms" },
+        { "action": "cut", "after": "commit", "from": "75ms", "until": "200ms" },
+    ]);
+    vec![
+        json!({ "faults": drop("message", middle) }),
+        json!({ "faults": drop("pub-ack", 1) }),
+        json!({ "publisher": { "commit": "message" }, "faults": drop("message", last) }),
+        json!({ "faults": drop("flow-ack", 1) }),
+        json!({ "publisher": { "headers": rejected } }),
+        json!({ "publisher": { "outside_stream": true, "subject": "no-stream" } }),
+        json!({ "faults": cut_reply }),
+        json!({ "faults": drop("message", 1) }),
+        json!({ "faults": drop("eob", 1) }),
+        json!({ "stream": { "replicas": 3 }, "faults": [{ "action": "step-down", "after": "commit" }] }),
     ]
 }

@@ -13,7 +13,9 @@ use super::document::{items_mut, remove, to_toml};
 use super::space::MODEL_SEEDS;
 use crate::run::{RealServer, ShellCommand};
 use crate::{RunOptions, Target, Verdict};
-use tidegate_observe::judge::cause::{RESUME_REPEATED_MESSAGES, RESUME_SKIPPED_MESSAGES};
+use tidegate_observe::judge::cause::{
+    BATCH_STORED_TWICE, FAILED_BATCH_IGNORED, RESUME_REPEATED_MESSAGES, RESUME_SKIPPED_MESSAGES,
+};
 use tidegate_report::document::{Line, Tone};
 use tidegate_report::{RunReport, printable};
 use tidegate_scenario::{Config, RunsIn, Spec, replay_note};
@@ -29,6 +31,9 @@ const REAL_SERVER_ONLY: &str = "Real server:";
 
 const RESUME_ADVICE: &str = "Application: resume with the first message that no ack or final count covers, and give \
                              each message a Nats-Msg-Id.";
+
+const RETRY_ADVICE: &str = "Application: retry a failed atomic batch with the same Nats-Msg-Id on each message, take \
+                            error 10201 as stored, and exit with an error if you give up.";
 
 /// The name under which the finding `id` is replayed.
 pub(crate) fn file_name(id: &str) -> String {
@@ -61,6 +66,8 @@ pub(super) fn reproduce(
         .ok_or("the scenario is invalid")?;
     let side = if [RESUME_SKIPPED_MESSAGES, RESUME_REPEATED_MESSAGES].contains(&cause) {
         Some(RESUME_ADVICE.to_owned())
+    } else if [FAILED_BATCH_IGNORED, BATCH_STORED_TWICE].contains(&cause) {
+        Some(RETRY_ADVICE.to_owned())
     } else {
         diagnosis(space, &document, &resolved, cause)
     };
@@ -233,11 +240,14 @@ fn diagnosis(
 ) -> Option<String> {
     let mut reference = document.clone();
     for group in items_mut(&mut reference, "publishers") {
-        for key in ["/profile", "/knobs", "/gate"] {
+        for key in ["/profile", "/knobs", "/gate", "/atomic"] {
             remove(group, key);
         }
         if group["client"] == "jetstream-extra" {
             remove(group, "/client");
+        } else if group["client"] == "jetstream-extra-atomic" {
+            group["client"] = "atomic".into();
+            group["commit"] = "message".into();
         }
     }
     let mut reference = space.scenario.resolve_variant(&reference)?;
@@ -251,19 +261,25 @@ fn diagnosis(
         .0
         .iter()
         .all(|problem| problem.id != cause);
+    let mut groups = reference.publishers.iter();
+    let client = if groups.all(|group| group.client.is_atomic()) {
+        "the default atomic client"
+    } else {
+        "profile adr-50"
+    };
     match (space.server_bug(resolved, cause), is_in_client) {
         (Some(bug), true) => Some(format!(
-            "Client and server: it disappears with profile adr-50, or without the bug {bug}."
+            "Client and server: it disappears with {client}, or without the bug {bug}."
         )),
         (Some(bug), false) => Some(format!(
             "{SERVER_ONLY} it disappears without the bug {bug}."
         )),
-        (None, true) => Some("Client: it disappears with profile adr-50.".to_owned()),
+        (None, true) => Some(format!("Client: it disappears with {client}.")),
         (None, false)
             if space.real_server.is_some() && space.in_model(resolved, cause).is_none() =>
         {
             Some(format!(
-                "{REAL_SERVER_ONLY} it also occurs with profile adr-50, and not in {MODEL_SEEDS} runs of the model, which has the known bugs."
+                "{REAL_SERVER_ONLY} it also occurs with {client}, and not in {MODEL_SEEDS} runs of the model, which has the known bugs."
             ))
         }
         (None, false) => None,

@@ -135,7 +135,7 @@ impl NatsSpace {
         Ok(space)
     }
 
-    /// Tests a program in place of the scenario's fast publishers.
+    /// Tests a program in place of the scenario's fast or atomic publishers.
     pub(crate) fn with_command(mut self, command: ShellCommand) -> Result<Self, Error> {
         let file = &self.scenario.file;
         let refuse = |why: &str| Error::Refused(format!("{file}: {why}"));
@@ -377,7 +377,13 @@ impl Space for NatsSpace {
         edits.retain(|edit| self.publisher.is_none() || !edit.needs_core_client());
         if self.command.is_some() {
             edits.retain(|edit| edit.applies_to_programs() && !edit.needs_core_client());
-            edits = generate::known_bug(&self.fixed, seed).unwrap_or(edits);
+            let mut groups = self.resolved.publishers.iter();
+            let directed = if groups.any(|group| group.client.is_fast_ingest()) {
+                generate::known_bug(&self.fixed, seed)
+            } else {
+                generate::atomic_failure(&self.fixed, &self.resolved, seed)
+            };
+            edits = directed.unwrap_or(edits);
         }
         if self.command.is_some() || self.publisher.is_some() {
             edits = generate::fault_free(&self.fixed, &self.resolved, seed).unwrap_or(edits);

@@ -37,7 +37,7 @@ fn with_orders(command: &str) -> String {
 }
 
 /// Writes a copy of a source file in which `correct` is replaced.
-fn plant(source: &Path, copy: &Path, correct: &str, wrong: &str) {
+pub(crate) fn plant(source: &Path, copy: &Path, correct: &str, wrong: &str) {
     let text = std::fs::read_to_string(source).unwrap();
     assert_eq!(text.matches(correct).count(), 1, "{correct}");
     std::fs::write(copy, text.replace(correct, wrong)).unwrap();

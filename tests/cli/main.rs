@@ -21,6 +21,7 @@ mod diagram;
 mod examples;
 mod exec;
 mod exec_applications;
+mod exec_atomic;
 mod exec_parity;
 mod exec_verdicts;
 mod first_run;

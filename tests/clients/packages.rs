@@ -5,22 +5,30 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 /// The folder of `examples/javascript`, or `None` without Node.js and npm.
-pub(crate) static JAVASCRIPT: LazyLock<Option<PathBuf>> =
-    LazyLock::new(|| npm_install("javascript", &["package.json", "publish.mjs", "upload.mjs"]));
+pub(crate) static JAVASCRIPT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    npm_install(
+        "javascript",
+        &["package.json", "atomic.mjs", "publish.mjs", "upload.mjs"],
+    )
+});
 
 /// The folder of the TypeScript importer, or `None` without Node.js and npm.
 pub(crate) static TYPESCRIPT_IMPORTER: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| npm_install("importers/typescript", &["package.json", "importer.ts"]));
 
-/// The command of `examples/python`, or `None` without Python 3.13.
+/// The interpreter and the folder of `examples/python`, or `None` without Python 3.13.
+pub(crate) static PYTHON_EXAMPLES: LazyLock<Option<(String, PathBuf)>> =
+    LazyLock::new(|| pip_install("python", &["requirements.txt", "atomic.py", "publish.py"]));
+
+/// The command of its fast publisher.
 pub(crate) static PYTHON: LazyLock<Option<String>> = LazyLock::new(|| {
-    let (python, folder) = pip_install("python", "publish.py")?;
+    let (python, folder) = PYTHON_EXAMPLES.as_ref()?;
     Some(format!("'{python}' '{}/publish.py'", folder.display()))
 });
 
 /// The interpreter and the folder of the Python importer, or `None` without Python 3.13.
 pub(crate) static PYTHON_IMPORTER: LazyLock<Option<(String, PathBuf)>> =
-    LazyLock::new(|| pip_install("importers/python", "importer.py"));
+    LazyLock::new(|| pip_install("importers/python", &["requirements.txt", "importer.py"]));
 
 /// The command of `examples/go`, or `None` without Go.
 pub(crate) static GO: LazyLock<Option<String>> = LazyLock::new(|| {
@@ -50,13 +58,13 @@ fn npm_install(name: &str, files: &[&str]) -> Option<PathBuf> {
     Some(folder)
 }
 
-fn pip_install(name: &str, script: &str) -> Option<(String, PathBuf)> {
+fn pip_install(name: &str, files: &[&str]) -> Option<(String, PathBuf)> {
     // The variable selects the version if pyenv provides it.
     let mut python = Command::new("python3.13");
     python.env("PYENV_VERSION", "3.13");
     let python = output(python.args(["-c", "import sys; print(sys.executable)"]))?;
     // A script's own folder is on the module path.
-    let folder = copy(name, &["requirements.txt", script]);
+    let folder = copy(name, files);
     let options =
         "-m pip install --disable-pip-version-check --upgrade --target . -r requirements.txt";
     install(Command::new(&python).args(options.split(' ')), &folder);

@@ -5,8 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Coverage;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
+use tidegate_model::nats::BatchSequence;
+use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_observe::judge::{Findings, cause};
 use tidegate_scenario::{Fault, FaultAction, FrameKind};
+
+/// The errors with which an atomic client refuses a message that the server would reject.
+const GUARD_ERRORS: [u16; 2] = [
+    ErrorCode::AtomicHeader.number(),
+    ErrorCode::AtomicTooLarge.number(),
+];
 
 /// The exemptions of one run.
 pub(super) struct Exemptions<'a> {
@@ -23,6 +31,7 @@ pub(super) struct Exemptions<'a> {
 
 struct History {
     publisher: PublisherId,
+    is_atomic: bool,
     opened: bool,
     ended: bool,
     has_gap: bool,
@@ -75,14 +84,18 @@ impl<'a> Exemptions<'a> {
             .filter_map(|index| self.faults.get(*index as usize))
             .filter(|fault| affects(fault, publisher));
         match *event {
-            Event::BatchOpened { .. } => {
+            // The server does not announce an atomic batch, so only its first stored message shows it.
+            Event::Stored { .. } if !batch.is_atomic => {}
+            Event::BatchOpened { .. } | Event::Stored { .. } => {
                 if std::mem::replace(&mut batch.opened, true) && earlier.any(duplicates_messages) {
                     self.reopened.entry(number).or_insert(at);
                 }
             }
             Event::GapSeen { .. } => batch.has_gap = true,
-            Event::BatchEnded { outcome, .. } => {
+            Event::BatchEnded { outcome, code, .. } => {
                 batch.ended = true;
+                // An atomic client's own guard stands in for the server's error reply.
+                batch.disturbed |= batch.is_atomic && GUARD_ERRORS.contains(&code);
                 let has_failed = !matches!(
                     outcome,
                     Outcome::Committed | Outcome::Abandoned | Outcome::Interrupted
@@ -114,6 +127,7 @@ impl Observer for Exemptions<'_> {
             } => {
                 let history = History {
                     publisher,
+                    is_atomic: event.starts_atomic_batch(),
                     opened: false,
                     ended: false,
                     has_gap: false,
@@ -132,6 +146,11 @@ impl Observer for Exemptions<'_> {
                 self.disturb(None);
             }
             Event::BatchOpened { batch, .. }
+            | Event::Stored {
+                batch,
+                sequence: BatchSequence(1),
+                ..
+            }
             | Event::GapSeen { batch, .. }
             | Event::BatchEnded { batch, .. }
             | Event::BatchForgotten { batch, idle: true }

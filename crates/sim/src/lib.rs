@@ -1,5 +1,6 @@
 //! The simulator, which runs the pure state machines on one event queue from one seed, and the server model on sockets.
 
+mod atomic_traffic;
 mod audit;
 mod check;
 mod coverage;

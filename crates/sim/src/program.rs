@@ -7,9 +7,18 @@ use std::sync::Arc;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_model::event::{BatchNumber, PublisherId};
-use tidegate_scenario::Publishers;
+use tidegate_scenario::{Config, Publishers};
 
-/// Starts one process for each fast publisher of a scenario.
+/// The error for a program whose traffic had no batch.
+pub const fn nothing_to_judge(config: &Config) -> &'static str {
+    if config.follows_atomic_frames() {
+        "the command published no fast batch and no atomic batch, so there is nothing to judge"
+    } else {
+        "the command published no fast batch, so there is nothing to judge; atomic batches need format = 2"
+    }
+}
+
+/// Starts one process for each publisher that it [replaces](Config::is_replaced_by_program).
 pub trait Program: Sync {
     /// Starts the process for `publisher`, a member of `group`. All its randomness must derive from `seed`.
     ///
@@ -87,7 +96,7 @@ pub enum Output {
     Returned(CallResult),
 }
 
-/// What a call of a fast publisher returned.
+/// What a call of a fast or atomic publisher returned.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CallResult {
     /// Whether the call was a commit. Otherwise it added a message.

@@ -67,7 +67,7 @@ const NOT_WITH_EXEC: [&str; 9] = [
     "control_context",
     "workers",
 ];
-const EXEC_HELP: &str = "Run this quoted Node.js, Python or Go command against local servers, in place of each fast publisher";
+const EXEC_HELP: &str = "Run this quoted Node.js, Python or Go command against local servers, in place of each fast or atomic publisher";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, mut_arg("calibration", |flag| flag.hide(true)))]

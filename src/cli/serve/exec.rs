@@ -103,6 +103,8 @@ fn run(
         Rc::clone(&evidence),
         async |session| {
             session.endpoint.borrow_mut().observe_publishers();
+            let group = config.publishers.first().cloned().unwrap_or_default();
+            session.endpoint.borrow_mut().observe_atomic_batches(&group);
             let status =
                 supervise(command, &scenario, arguments.timeout, session, interrupt).await?;
             let abandons = config
@@ -120,7 +122,9 @@ fn run(
             .await;
             let endpoint = session.endpoint.borrow();
             require_modelled(&endpoint)?;
+            let has_succeeded = status.as_ref().is_ok_and(ExitStatus::success);
             Ok(CommandEnd {
+                mistakes: endpoint.atomic_mistakes(has_succeeded),
                 status,
                 malformed: endpoint.malformed(),
                 has_unrecovered_failure: endpoint.has_unrecovered_failure(),

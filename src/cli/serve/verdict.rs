@@ -12,13 +12,16 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_driver::watch::Observers;
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
-use tidegate_observe::judge::ClientChecks;
+use tidegate_model::nats::error_code::ErrorCode;
+use tidegate_model::nats::header::Status;
+use tidegate_observe::judge::{self, ClientChecks};
 use tidegate_observe::measure::{BatchOutcome, Totals};
 use tidegate_report::diagram::{self, Explainer};
 use tidegate_report::document::{Banner, Line, Tone};
 use tidegate_report::{self as report, Stall, Verdict, Violation, printable};
 use tidegate_scenario::facade::Convert as _;
 use tidegate_scenario::{Config, Expect, Publishers};
+use tidegate_sim::program::nothing_to_judge;
 
 /// A real client cannot be replayed, so this many recent events are kept for the diagram.
 const HISTORY: usize = 1 << 19;
@@ -40,6 +43,8 @@ pub(super) struct CommandEnd {
     /// The number of messages with an invalid reply subject.
     pub(super) malformed: u64,
     pub(super) has_unrecovered_failure: bool,
+    /// What it did wrong after an atomic batch had failed.
+    pub(super) mistakes: Vec<judge::Violation>,
 }
 
 /// The verdict on one run of the command.
@@ -88,6 +93,7 @@ impl Evidence {
             status,
             malformed,
             has_unrecovered_failure,
+            mistakes,
         } = end;
         self.observers.settle();
         let seen = self
@@ -97,6 +103,7 @@ impl Evidence {
             .findings
             .violations
             .into_iter()
+            .chain(mistakes)
             .map(Into::into)
             .collect();
         let stalls: Vec<Stall> = seen.findings.stalls.into_iter().map(Into::into).collect();
@@ -137,9 +144,7 @@ impl Evidence {
                 "the command never connected; it must use the address in NATS_URL".to_owned(),
             );
         } else if totals.batches.started == 0 {
-            problems.push(
-                "the command published no fast batch, so there is nothing to judge".to_owned(),
-            );
+            problems.push(nothing_to_judge(config).to_owned());
         }
         if judgement.verdict == Verdict::Pass && !problems.is_empty() {
             judgement.verdict = Verdict::Failed;
@@ -156,11 +161,20 @@ impl Evidence {
             })
             .map(|(index, fault)| format!("fault {index} ({}) never fired", fault.word()))
             .collect();
-        if served.seen.unheard > 0 && served.seen.batches == 0 {
+        let has_no_responders = totals.errors.contains_key(&Status::NO_RESPONDERS.code);
+        if (served.seen.unheard > 0 || has_no_responders)
+            && served.seen.batches + served.seen.atomic_committed == 0
+        {
             notes.push(format!(
                 "check the subject: {}",
                 super::served(&config.stream)
             ));
+        }
+        if totals
+            .errors
+            .contains_key(&ErrorCode::AtomicDisabled.number())
+        {
+            notes.push("atomic batches need stream.allow_atomic = true".to_owned());
         }
         if expect != config.expect {
             notes.push("[expect] only permits errors and gaps; add --expect to enforce its verdict and counts".to_owned());
@@ -247,7 +261,7 @@ impl Judged {
             "{badge}  {}  batches {}, published {published}, stored {}, gaps {gaps}, pings {pings}\n",
             printable(&self.served.file),
             batches.started,
-            self.served.seen.stored,
+            self.served.seen.stored + self.served.seen.atomic_stored,
         );
         for (label, lines) in [("unmet", &self.unmet), ("note", &self.notes)] {
             text.extend(

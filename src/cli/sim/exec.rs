@@ -1,4 +1,4 @@
-//! `--exec`: a program in place of the scenario's fast publishers, for `sim`, `hunt` and `live`.
+//! `--exec`: a program in place of the scenario's fast or atomic publishers, for `sim`, `hunt` and `live`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct ExecArguments {
-    /// Run this quoted Node.js, Python or Go command in simulated time, in place of each fast publisher
+    /// Run this quoted Node.js, Python or Go command in simulated time, in place of each fast or atomic publisher
     #[arg(long, value_name = "COMMAND", value_hint = ValueHint::CommandString)]
     exec: Option<String>,
     /// Report a busy loop if the command computes for this much wall time without waiting [default: 10s]

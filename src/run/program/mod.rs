@@ -231,11 +231,12 @@ pub(super) fn ignored_keys(config: &Config) -> String {
     let default = Publishers::default();
     let is_set = |differs: &dyn Fn(&Publishers) -> bool| {
         let mut groups = config.publishers.iter();
-        groups.any(|group| group.client.is_fast_ingest() && differs(group))
+        groups.any(|group| config.is_replaced_by_program(group) && differs(group))
     };
     let keys = [
         ("profile", is_set(&|group| group.profile != default.profile)),
         ("knobs", is_set(&|group| group.knobs.is_some())),
+        ("atomic", is_set(&|group| group.atomic.is_some())),
         ("payload", is_set(&|group| group.payload != default.payload)),
         ("subjects", is_set(&|group| group.subjects > 1)),
         ("arrival", is_set(&|group| group.arrival != default.arrival)),

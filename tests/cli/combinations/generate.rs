@@ -136,6 +136,10 @@ fn add_window(document: &mut Value, client: ClientKind, random: &mut Generator) 
     }
     if client.is_atomic() {
         group["messages"] = pick(random, &[1, 20, 1_000]).into();
+        if client == ClientKind::Atomic && group["messages"] == 20 {
+            group["atomic"]["ack_first"] = false.into();
+            group["atomic"]["ack_every"] = 7.into();
+        }
         document["stream"]["allow_atomic"] = true.into();
     }
 }

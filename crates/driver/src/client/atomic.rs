@@ -1,6 +1,6 @@
 //! Runs tidegate's atomic batch publisher over an async-nats connection.
 //!
-//! The publisher waits for a reply to the first message, so a stream without atomic batches is detected
+//! By default it waits for a reply to the first message, so a stream without atomic batches is detected
 //! immediately. After that only the commit gets a reply. Nothing is stored or acknowledged before the
 //! commit.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_nats::client::traits::Publisher as _;
 use async_nats::message::OutboundMessage;
-use async_nats::{Client, Subject, Subscriber};
+use async_nats::{Client, HeaderMap, Subject, Subscriber};
 use bytes::Bytes;
 use futures_util::StreamExt;
 
@@ -20,6 +20,7 @@ use super::{
     YieldBudget,
 };
 use tidegate_core::machine::{Machine, Time};
+use tidegate_model::batch::atomic::knobs::{AtomicKnobs, OnTimeout};
 use tidegate_model::batch::atomic::publisher::{Action, AtomicReply, Input, Publisher, Settings};
 use tidegate_model::batch::fast::publisher::{ControlFrame, End};
 use tidegate_model::batch::message::AtomicCommit;
@@ -40,6 +41,10 @@ pub struct AtomicClient<'w, W> {
     first_subject: Option<Subject>,
     /// The message that has been offered but not yet sent.
     held: Option<(Message, Time)>,
+    /// Whether `held` outlives the send, because the state machine may repeat it.
+    keeps_message: bool,
+    /// Whether faults can make the connection refuse a publish.
+    may_be_refused: bool,
     actions: Vec<Action>,
 }
 
@@ -76,8 +81,39 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
             emitter,
             first_subject: None,
             held: None,
+            keeps_message: false,
+            may_be_refused: false,
             actions: Vec::new(),
         })
+    }
+
+    /// Replaces the default behaviour, and subjects the client to refused publishes. `None` does neither.
+    #[must_use]
+    pub(crate) fn with_knobs(mut self, knobs: Option<AtomicKnobs>) -> Self {
+        if let Some(knobs) = knobs {
+            self.machine = self.machine.with_knobs(knobs);
+            self.keeps_message = knobs.on_timeout == OnTimeout::ReuseSequence;
+            self.may_be_refused = true;
+        }
+        self
+    }
+
+    /// Passes one call of the application through the client's guards and its connection.
+    fn call(&mut self, now: Time, input: Input) {
+        let operation = match (input, &self.held) {
+            (Input::Offer | Input::Commit, Some((message, _))) => {
+                let headers = message.headers.iter().flat_map(HeaderMap::iter);
+                let names = headers.map(|(name, _)| name.as_ref());
+                if !self.machine.admit(names, &mut self.actions) {
+                    return;
+                }
+                // Faults do not tell the messages of a batch apart.
+                Operation::Append
+            }
+            _ => Operation::CommitEob,
+        };
+        let refuses = || self.may_be_refused && self.emitter.refuses(operation);
+        self.machine.attempt(now, input, refuses, &mut self.actions);
     }
 
     /// Publishes until the batch ends. The end is returned as `Err` so that `?` propagates it.
@@ -109,10 +145,10 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
                 }
             };
             now = self.emitter.now_roughly();
-            self.machine.step(now, input, &mut self.actions);
+            self.call(now, input);
             self.perform(now).await?;
-            if self.machine.due() < Time::NEVER {
-                while self.machine.due() < Time::NEVER {
+            if self.machine.is_waiting() {
+                while self.machine.is_waiting() {
                     let wake_reason = self.wait().await;
                     self.handle_wake(wake_reason).await?;
                 }
@@ -198,6 +234,7 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
     ) -> Result<(), String> {
         let held = match commit {
             AtomicCommit::Eob => self.end_of_batch(),
+            _ if self.keeps_message => self.copy_of_held(),
             _ => self.held.take(),
         };
         let (message, intended) = held.ok_or_else(|| "nothing to publish".to_owned())?;
@@ -225,6 +262,16 @@ impl<'w, W: ClientContext> AtomicClient<'w, W> {
         self.emitter
             .published(at, operation, sequence, bytes, intended);
         Ok(())
+    }
+
+    fn copy_of_held(&self) -> Option<(Message, Time)> {
+        let (held, intended) = self.held.as_ref()?;
+        let message = Message {
+            subject: held.subject.clone(),
+            payload: held.payload.clone(),
+            headers: held.headers.clone(),
+        };
+        Some((message, *intended))
     }
 
     /// Builds the end-of-batch marker, which is never stored.

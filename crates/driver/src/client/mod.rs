@@ -7,6 +7,7 @@
 //! [`RawConnection`].
 
 mod atomic;
+mod atomic_frame;
 mod copies;
 mod core;
 mod custom;
@@ -26,6 +27,7 @@ pub use self::raw::{
 };
 pub use async_nats::jetstream::message::OutboundMessage as Message;
 pub use atomic::AtomicClient;
+pub use atomic_frame::{AtomicFrame, atomic_reply_kind, read_atomic_reply};
 pub use custom::{BatchOptions, CustomClient, FastBatch, PlainMessage, Publisher, TappedFrame};
 pub use extra::ExtraClient;
 pub use extra_atomic::ExtraAtomicClient;

@@ -285,6 +285,7 @@ pub struct Faults {
     exits: Vec<Exit>,
     /// The first server of a rolling restart, modulo their number.
     first_restart: u32,
+    select_atomic_frames: bool,
 }
 
 /// A fault that selects frames by count.
@@ -371,6 +372,7 @@ impl Faults {
         Self {
             exits: exits.collect(),
             first_restart,
+            select_atomic_frames: config.follows_atomic_frames(),
             ..Self::new(&config.faults, publishers)
         }
     }
@@ -416,6 +418,11 @@ impl Faults {
             };
         }
         action
+    }
+
+    /// Whether a modelled cluster counts the frames of atomic batches, as well as those of fast ones.
+    pub const fn select_atomic_frames(&self) -> bool {
+        self.select_atomic_frames
     }
 
     /// Whether there are any frame faults. If not, the hot path can skip counting.

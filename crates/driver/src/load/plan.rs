@@ -13,6 +13,7 @@ use super::sizes::{SizeDistribution, Sizes};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
+use tidegate_model::batch::atomic::knobs::AtomicKnobs;
 use tidegate_model::batch::fast::knobs::Knobs;
 use tidegate_model::batch::plain;
 use tidegate_model::event::{Outcome, PublisherId};
@@ -94,6 +95,7 @@ pub struct Plan {
     commit: Commit,
     ping_interval: Option<Time>,
     knobs: Option<Knobs>,
+    atomic: Option<AtomicKnobs>,
     plain: Option<plain::Settings>,
     pauses: Vec<Pause>,
     stop: Time,
@@ -174,6 +176,9 @@ impl Plan {
                 let mut plan = Self::new(group, shared, PublisherId(number), index, seed);
                 plan.knobs = config.reports_calls(group).then(|| group.resolved_knobs());
                 plan.plain = config.plain_settings(group);
+                plan.atomic = config
+                    .reports_calls(group)
+                    .then(|| group.atomic.unwrap_or_default());
                 plan.retries = config.retries_no_responders(group).then_some(0);
                 // The count is part of the trace, which format 1 keeps.
                 if config.format >= 2 {
@@ -214,6 +219,7 @@ impl Plan {
             commit: group.commit,
             ping_interval: group.ping_interval.map(|interval| interval.0),
             knobs: None,
+            atomic: None,
             plain: None,
             pauses,
             stop: stop.unwrap_or(Time::NEVER),
@@ -247,6 +253,11 @@ impl Plan {
     /// The core client's behaviour, if the scenario [reports calls](tidegate_scenario::Config::reports_calls).
     pub const fn knobs(&self) -> Option<Knobs> {
         self.knobs
+    }
+
+    /// The same for the atomic client.
+    pub(crate) const fn atomic_knobs(&self) -> Option<AtomicKnobs> {
+        self.atomic
     }
 
     /// Time between pings while the core client waits for a reply, if the scenario sets it.

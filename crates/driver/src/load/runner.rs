@@ -244,8 +244,9 @@ impl<'w, W: World> Runner<'w, W> {
                 Err(end) => end,
             },
             ClientCode::Atomic => {
+                let knobs = self.plan.atomic_knobs();
                 match AtomicClient::open(&connection, &self.settings, &tap).await {
-                    Ok(client) => client.publish(self).await,
+                    Ok(client) => client.with_knobs(knobs).publish(self).await,
                     Err(end) => end,
                 }
             }

@@ -129,6 +129,18 @@ pub struct Membership {
     pub commit: AtomicCommit,
 }
 
+impl Membership {
+    /// The operation of a fast batch that corresponds to this frame.
+    pub const fn operation(self) -> Operation {
+        match self.commit {
+            AtomicCommit::Eob => Operation::CommitEob,
+            AtomicCommit::Store | AtomicCommit::Unknown => Operation::Commit,
+            AtomicCommit::No if self.sequence.0 == 1 => Operation::Start,
+            AtomicCommit::No => Operation::Append,
+        }
+    }
+}
+
 /// Validity of the `Nats-Batch-Sequence` header.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum AtomicSequence {

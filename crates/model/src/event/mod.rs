@@ -337,6 +337,18 @@ impl Event {
         }
     }
 
+    /// Whether this is the start of an atomic batch, the only kind without a flow that a gap ends.
+    pub const fn starts_atomic_batch(&self) -> bool {
+        matches!(
+            self,
+            Self::BatchStarted {
+                flow: 0,
+                gap: GapMode::Fail,
+                ..
+            }
+        )
+    }
+
     /// The batch that this event concerns, if any.
     #[inline(always)]
     pub const fn batch(&self) -> Option<BatchNumber> {

@@ -79,8 +79,18 @@ causes! {
         "the program continued after a failed batch and exited with success, without messages that the stream lacks",
     RESUME_REPEATED_MESSAGES = "resume-repeated-messages":
         "the program continued after a failed batch by storing messages again that it knew to be stored",
+    PARTIAL_BATCH_STORED = "partial-batch-stored":
+        "the stream holds some messages of an atomic batch, but not all",
+    SUCCESS_FOR_UNSTORED_BATCH = "success-for-unstored-batch":
+        "a commit returned success for an atomic batch that was not stored",
+    FAILURE_FOR_STORED_BATCH = "failure-for-stored-batch":
+        "a commit reported a definite failure for an atomic batch that was stored, instead of leaving it in doubt",
+    FAILED_BATCH_IGNORED = "failed-batch-ignored":
+        "the program exited with success, although an atomic batch had failed and the stream lacks its messages",
+    BATCH_STORED_TWICE = "batch-stored-twice":
+        "the program retried an atomic batch that was already stored",
     STATUS_MISREAD = "status-misread":
-        "a status message was reported as a parse error or a generic error",
+        "a status message was reported as a parse error, a timeout or a generic error",
     FIRST_ADD_BLOCKED = "first-add-blocked":
         "the window was full before the first message",
     SEQUENCE_SKIPPED = "sequence-skipped":

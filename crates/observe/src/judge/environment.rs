@@ -108,6 +108,14 @@ impl Environment {
         self.scopes_since(publisher, since).any(FaultScope::refuses)
     }
 
+    /// Whether a fault duplicated a frame of `publisher` at `since` or later.
+    pub(super) fn duplicated_since(&self, publisher: PublisherId, since: Time) -> bool {
+        let mut faults = self.faults.iter().zip(&self.changed_at);
+        faults.any(|((name, scope), at)| {
+            *name == "duplicate" && scope.affects(publisher) && *at >= Some(since)
+        })
+    }
+
     /// The latest fault that may delay `publisher`.
     pub(super) fn fault_delaying(&self, publisher: PublisherId) -> Option<&'static str> {
         self.active.iter().rev().find_map(|&index| {

@@ -5,6 +5,7 @@
 //! an event's batch once for all of them.
 
 mod acks;
+mod atomic;
 mod cadence;
 pub mod cause;
 mod client;
@@ -22,6 +23,7 @@ mod waits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
+use atomic::AtomicJudges;
 use client::{ClientJudges, Rule};
 use environment::Environment;
 use raft::RaftJudges;
@@ -190,7 +192,7 @@ impl CheckContext<'_> {
 #[derive(Clone, Debug)]
 struct Case {
     publisher: PublisherId,
-    /// Whether this is a fast batch. Others are only checked for termination and for messages
+    /// Whether this is a fast batch. Of these judges, the others have only those for termination and for messages
     /// stored twice.
     fast: bool,
     ended: bool,
@@ -331,6 +333,8 @@ pub struct Judges {
     configs: Vec<PublisherConfig>,
     clients: Vec<ClientChecks>,
     cases: BatchTable<Case>,
+    /// The atomic batches that are open, or that failed and may yet be stored.
+    atomic: BTreeMap<BatchNumber, AtomicJudges>,
     environment: Environment,
     /// Batches that stalled under the current leader, whose replication may only be slow.
     provisional: BTreeSet<BatchNumber>,
@@ -354,8 +358,12 @@ impl Judges {
     ];
 
     /// The names of the judges that [`Judges::with_clients`] enables.
-    pub const OF_CLIENTS: &'static [&'static str] =
-        &[client::RESULTS.0, client::PROTOCOL.0, server::PROTOCOL.0];
+    pub const OF_CLIENTS: &'static [&'static str] = &[
+        client::RESULTS.0,
+        client::PROTOCOL.0,
+        server::PROTOCOL.0,
+        atomic::WHOLE.0,
+    ];
 
     /// The judge that reports when the stream, read back after a live run, contradicts the replies
     /// that publishers received. The `live` crate implements it.
@@ -392,6 +400,7 @@ impl Judges {
             environment: Environment::default(),
             provisional: BTreeSet::new(),
             cases: BatchTable::default(),
+            atomic: BTreeMap::new(),
             has_server_events,
             raft_settings: None,
             raft: BTreeMap::new(),
@@ -495,6 +504,16 @@ impl Judges {
                 "the batch was still open at the end of the run".to_owned(),
             );
         }
+        for (batch, judges) in self.atomic.iter().filter(|_| self.has_server_events) {
+            judges.finish(&mut CheckContext {
+                at: judges.last_at,
+                publisher: judges.publisher,
+                batch: *batch,
+                has_server_events: true,
+                environment: &self.environment,
+                findings: &mut self.findings,
+            });
+        }
         for (stream, raft) in self.raft {
             let mut found = raft.into_findings();
             let all = found.violations.iter_mut().chain(&mut found.lost_to_power);
@@ -593,7 +612,7 @@ impl Judges {
         } = *event
         {
             let config = self.configs.get(publisher.0 as usize).copied();
-            let start = Start {
+            let mut start = Start {
                 flow,
                 outstanding_acks,
                 gap,
@@ -604,10 +623,17 @@ impl Judges {
                 }),
             };
             let checks = self.clients.get(publisher.0 as usize).copied();
-            self.cases.insert(
-                batch,
-                Case::new(at, publisher, &start, checks.unwrap_or_default()),
-            );
+            let checks = checks.unwrap_or_default();
+            // A program may publish both kinds, so the batch decides and not its publisher.
+            if event.starts_atomic_batch() {
+                start.manner.fast_ingest = false;
+                if checks != ClientChecks::Off {
+                    let judges = AtomicJudges::new(at, publisher, start.manner.ack_timeout);
+                    self.atomic.insert(batch, judges);
+                }
+            }
+            self.cases
+                .insert(batch, Case::new(at, publisher, &start, checks));
             return;
         }
         if matches!(
@@ -642,8 +668,30 @@ impl Judges {
                 self.cases.remove(batch);
             }
         }
+        if !self.atomic.is_empty() {
+            self.see_atomic(at, batch, *event);
+        }
         if !self.findings.stalls.is_empty() && self.environment.replicated {
             self.review_stalls(batch, event);
+        }
+    }
+
+    #[inline(never)]
+    fn see_atomic(&mut self, at: Time, batch: BatchNumber, event: Event) {
+        let Some(judges) = self.atomic.get_mut(&batch) else {
+            return;
+        };
+        let mut check = CheckContext {
+            at,
+            publisher: judges.publisher,
+            batch,
+            has_server_events: self.has_server_events,
+            environment: &self.environment,
+            findings: &mut self.findings,
+        };
+        judges.see(&event, &mut check);
+        if judges.is_settled(self.has_server_events) {
+            self.atomic.remove(&batch);
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::cluster::FrameKey;
 use tidegate_model::event::{BatchNumber, DropCause, Event, PublisherId};
 use tidegate_model::nats::header::{BATCH_ID, BATCH_SEQUENCE, HeaderBlock, MESSAGE_ID};
 use tidegate_model::nats::wire::Publish;
-use tidegate_model::nats::{BatchSequence, GapMode};
+use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_model::server::message::Payload;
 use tidegate_sim::backend::Mark;
 
@@ -38,10 +38,12 @@ impl Content {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sent {
     pub(super) publisher: PublisherId,
-    /// `None` for the messages of probes, and for those that a program sends outside a fast batch.
+    /// `None` for the messages of probes, and for those that a program sends outside a batch.
     pub(super) identity: Option<(BatchNumber, BatchSequence)>,
     /// Present for the frames of fast batches.
     pub(crate) key: Option<FrameKey>,
+    /// The operation of an atomic batch's frame, if the scenario follows those.
+    pub(crate) atomic: Option<Operation>,
     /// The flow and gap mode that a fast batch requests.
     pub(super) request: (u16, GapMode),
     /// The index of the scenario's stream that has its subject.
@@ -67,13 +69,29 @@ impl Sent {
         self.content = Content::of(publish.subject.as_str(), header.as_ref(), &publish.payload);
     }
 
-    /// The event for losing a fast batch's frame.
+    /// The operation of a fast or atomic batch's frame.
+    pub(crate) fn operation(&self) -> Option<Operation> {
+        self.key.map(|key| key.operation).or(self.atomic)
+    }
+
+    /// The event for losing the reply to this frame.
+    pub(crate) fn reply_dropped(&self, cause: DropCause) -> Option<Event> {
+        let (batch, sequence) = self.identity?;
+        Some(Event::Dropped {
+            batch,
+            cause,
+            operation: None,
+            sequence,
+        })
+    }
+
+    /// The event for losing a batch's frame.
     pub(crate) fn dropped(&self, cause: DropCause) -> Option<Event> {
         let (batch, sequence) = self.identity?;
         Some(Event::Dropped {
             batch,
             cause,
-            operation: Some(self.key?.operation),
+            operation: Some(self.operation()?),
             sequence,
         })
     }

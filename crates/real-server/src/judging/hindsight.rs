@@ -477,6 +477,11 @@ impl Record {
             if fate != Fate::Accepted && !is_stored {
                 continue;
             }
+            // A stream rejects an atomic batch with a duplicate, and keeps no ID of a batch that failed.
+            if sent.atomic.is_some() && !is_stored {
+                missing.push(*index);
+                continue;
+            }
             let earlier = sent.content.message_id.and_then(|id| first_seen.get(&id));
             let is_duplicate = earlier.is_some_and(|at: &Time| arrival.at < *at + window);
             if is_duplicate && !is_stored {

@@ -17,12 +17,15 @@ use tidegate_sim::backend::Mark;
 /// How long after a frame a leader must have stayed in office to owe a reply, besides a round trip for replication.
 const GRACE: Time = Time::from_millis(500);
 /// The findings that rest on what a stream holds.
-const OF_CONTENTS: [&str; 5] = [
+const OF_CONTENTS: [&str; 8] = [
     AcksCoverWhatTheyClaim::NAME,
     AcksComeAsOftenAsPromised::NAME,
     NothingStoredTwice::NAME,
     PubAckAgreesWithTheStream::NAME,
     cause::SUCCESS_WITH_MISSING_MESSAGES,
+    cause::PARTIAL_BATCH_STORED,
+    cause::SUCCESS_FOR_UNSTORED_BATCH,
+    cause::FAILURE_FOR_STORED_BATCH,
 ];
 
 /// A reply that a leader may owe to a frame that it received.

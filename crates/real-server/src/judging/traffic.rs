@@ -14,7 +14,7 @@ use crate::cluster::{
     Cluster, FrameKey, MAX_REPLY_TOKENS, Sighting, StreamView, Turn, route_round_trip,
 };
 use tidegate_core::machine::Time;
-use tidegate_driver::client::read_control_frame;
+use tidegate_driver::client::{AtomicFrame, read_control_frame};
 use tidegate_driver::load::PayloadContent;
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, DropCause, Event, PublisherId};
@@ -39,6 +39,7 @@ pub(crate) struct Traffic {
     /// The subjects of each stream.
     filters: Vec<Vec<String>>,
     is_replicated: bool,
+    follows_atomic_frames: bool,
     idle_timeout: Time,
     max_pending: u64,
     storage: &'static str,
@@ -75,6 +76,7 @@ impl Traffic {
             last_sequences: vec![0; streams.len()],
             filters: streams.into_iter().map(|stream| stream.subjects).collect(),
             is_replicated: config.stream.replicas > 1,
+            follows_atomic_frames: config.follows_atomic_frames(),
             idle_timeout: server.batch_idle_timeout.0,
             max_pending: server.max_pending.0,
             storage: match config.stream.storage {
@@ -141,6 +143,7 @@ impl Traffic {
             publisher,
             identity: None,
             key: None,
+            atomic: None,
             request: (0, GapMode::Fail),
             stream: self.stream_of(publish.subject.as_str()),
             content: Content::of(publish.subject.as_str(), header.as_ref(), &publish.payload),
@@ -165,6 +168,15 @@ impl Traffic {
             }
             if self.lane.has_programs() {
                 // Payloads may hold a process ID or the real date, which must not change the trace hash.
+                sent.payload.digest = 0;
+            }
+        } else if self.follows_atomic_frames
+            && let Some(frame) = AtomicFrame::of(publish)
+        {
+            sent.identity = Some((self.lane.batch_number(&frame.id), frame.sequence));
+            sent.atomic = Some(frame.operation);
+            // Only the built-in publishers announce their messages, whose payloads are reproducible.
+            if self.identities.take(publisher, sent.payload).is_none() {
                 sent.payload.digest = 0;
             }
         } else if let Some(identity) = self.identities.take(publisher, sent.payload) {

@@ -11,10 +11,10 @@ use super::names::Names;
 use crate::cluster::{FrameKey, GENEROUS_LIMITS, Network, Peer, SocketId};
 use crate::judging::{Sent, Traffic};
 use tidegate_core::machine::Time;
-use tidegate_driver::client::read_control_frame;
+use tidegate_driver::client::{atomic_reply_kind, read_atomic_reply, read_control_frame};
 use tidegate_driver::fault::{Faults, FrameAction, KILL_RESET_DELAY, kind_of};
 use tidegate_model::event::{DropCause, Event, PublisherId};
-use tidegate_model::nats::wire::{ClientFrame, Decoder, ServerFrame};
+use tidegate_model::nats::wire::{ClientFrame, Decoder, ServerFrame, Token};
 use tidegate_model::server::message::ConnectionId;
 use tidegate_scenario::FrameKind;
 use tidegate_sim::backend::LaneHandle;
@@ -70,6 +70,8 @@ pub(super) struct Gateway {
     lane: LaneHandle,
     faults: Faults,
     names: Names,
+    /// The frames of atomic batches, by their reply subject.
+    atomic_requests: BTreeMap<Token, Sent>,
     clients: BTreeMap<ConnectionId, Client>,
     /// By release time, and then in order.
     queue: BTreeMap<(Time, u64), (ConnectionId, Transfer)>,
@@ -82,6 +84,7 @@ impl Gateway {
             lane,
             faults,
             names: Names::default(),
+            atomic_requests: BTreeMap::new(),
             clients: BTreeMap::new(),
             queue: BTreeMap::new(),
             queued: 0,
@@ -201,10 +204,13 @@ impl Gateway {
             }
             if let (Some(sent), ClientFrame::Publish(publish)) = (&mut sent, &frame) {
                 sent.take_names_from(publish);
+                match (&publish.reply, sent.atomic) {
+                    (Some(reply), Some(_)) => _ = self.atomic_requests.insert(reply.clone(), *sent),
+                    (Some(reply), None) => _ = self.atomic_requests.remove(reply),
+                    (None, _) => {}
+                }
             }
-            let kind = sent
-                .and_then(|sent| sent.key)
-                .map(|key| kind_of(key.operation));
+            let kind = sent.and_then(|sent| sent.operation()).map(kind_of);
             self.submit(now, id, Transfer::Request(frame, sent), kind, traffic);
         }
         Ok(())
@@ -236,6 +242,11 @@ impl Gateway {
         let kind = match &frame {
             ServerFrame::Message(message) if FrameKey::of(message.subject.as_str()).is_some() => {
                 read_control_frame(message).ok().and_then(reply_kind)
+            }
+            ServerFrame::Message(message)
+                if self.atomic_requests.contains_key(&message.subject) =>
+            {
+                read_atomic_reply(message).and_then(atomic_reply_kind)
             }
             _ => None,
         };
@@ -323,7 +334,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Queues a frame as its fault decides. `kind` is that of a fast batch's frame.
+    /// Queues a frame as its fault decides. `kind` is that of a batch's frame.
     fn submit(
         &mut self,
         now: Time,
@@ -401,6 +412,11 @@ impl Gateway {
     fn report_loss(&self, now: Time, transfer: &Transfer, cause: DropCause, traffic: &Traffic) {
         let event = match transfer {
             Transfer::Request(_, Some(sent)) => sent.dropped(cause),
+            Transfer::Reply(ServerFrame::Message(message))
+                if self.atomic_requests.contains_key(&message.subject) =>
+            {
+                self.atomic_requests[&message.subject].reply_dropped(cause)
+            }
             Transfer::Reply(ServerFrame::Message(message)) => {
                 let batch =
                     FrameKey::of(message.subject.as_str()).and_then(|key| traffic.batch_of(key));

@@ -67,7 +67,7 @@ impl Run {
         let mut cluster = Cluster::form(servers.binary, config, seed, &folders, cancelled)?;
         let leadership = Leadership::find(&mut cluster, config.stream_of_run())?;
         let programs = config.publishers.iter().flat_map(|group| {
-            let is_program = lane.has_programs() && group.client.is_fast_ingest();
+            let is_program = lane.has_programs() && config.is_replaced_by_program(group);
             std::iter::repeat_n(is_program, group.count as usize)
         });
         let round_trip = route_round_trip(config);

@@ -42,6 +42,9 @@ pub struct Explainer<'s> {
     fault_columns: BTreeMap<u32, usize>,
     /// Whether the client reports its pings. Otherwise they are drawn when they arrive.
     reports_pings: bool,
+    /// The server's replies to an atomic batch have no events, so they are drawn when they arrive.
+    is_atomic: bool,
+    has_commit: bool,
 }
 
 /// The send window, as the publisher knows it.
@@ -155,6 +158,8 @@ impl<'s> Explainer<'s> {
             window: WindowState::default(),
             fault_columns: BTreeMap::new(),
             reports_pings: false,
+            is_atomic: false,
+            has_commit: false,
         })
     }
 
@@ -202,7 +207,50 @@ impl<'s> Explainer<'s> {
         }
     }
 
+    /// Draws the events that mean something else in an atomic batch, and returns whether this is one.
+    fn see_atomic(&mut self, at: Time, event: &Event) -> bool {
+        let (text, lost) = match *event {
+            Event::BatchStarted { batch, .. } => {
+                self.note(at, PUBLISHER, format!("atomic batch {}", batch.0));
+                return true;
+            }
+            Event::Published { operation, .. } => {
+                self.has_commit |= matches!(operation, Operation::Commit | Operation::CommitEob);
+                return false;
+            }
+            Event::Blocked { .. } => {
+                self.window.blocked_since = at;
+                self.note(at, PUBLISHER, "waits for an ack".to_owned());
+                return true;
+            }
+            Event::PubAckSeen { count, .. } => (format!("PubAck, count {count}"), None),
+            Event::RefusalSeen { code, .. } => (format!("error {code}"), None),
+            Event::Dropped {
+                operation: None,
+                cause,
+                sequence,
+                ..
+            } => {
+                if self.has_commit {
+                    ("reply to the commit".to_owned(), Some(cause))
+                } else {
+                    (format!("reply to message {sequence}"), Some(cause))
+                }
+            }
+            _ => return false,
+        };
+        self.push(at, self.leader, Kind::Reply(text), 0);
+        if let Some(cause) = lost {
+            self.lose(None, BatchSequence(0), cause);
+        }
+        true
+    }
+
     fn see_batch(&mut self, at: Time, event: &Event) {
+        self.is_atomic |= event.starts_atomic_batch();
+        if self.is_atomic && self.see_atomic(at, event) {
+            return;
+        }
         let window = &mut self.window;
         match *event {
             Event::BatchStarted {

@@ -5,7 +5,8 @@ use super::client::foreign_keys;
 use crate::path::KeyPath;
 use crate::shown::shown;
 use crate::{
-    Arrival, Compression, FaultAction, LiveServers, MomentShare, Spec, Storage, SyncPolicy, Warning,
+    Arrival, Compression, Fault, FaultAction, FrameKind, LiveServers, MomentShare, Spec, Storage,
+    SyncPolicy, Trigger, Warning,
 };
 use tidegate_core::machine::Time;
 
@@ -49,10 +50,12 @@ impl Spec {
         ignored.extend(self.client_keys_without_effect());
         ignored.extend(self.idle_streams());
         ignored.extend(self.omitted_stream_settings());
+        let mut futile = self.futile_step_down();
+        futile.extend(self.futile_on_atomic_batches());
         let compressible = servers.and_then(|_| self.compressible_payloads());
         [
             (Warning::SETTING_IGNORED, ignored),
-            (Warning::FAULT_WITHOUT_EFFECT, self.futile_step_down()),
+            (Warning::FAULT_WITHOUT_EFFECT, futile),
             (Warning::LOAD_CUT_SHORT, self.truncated_replays()),
             (Warning::SYNCHRONIZED_PUBLISHERS, self.synchronized_groups()),
             (
@@ -238,6 +241,36 @@ impl Spec {
             })
             .into_iter()
             .collect()
+    }
+
+    /// The faults that select only atomic publishers, and wait for a frame that those do not have.
+    fn futile_on_atomic_batches(&self) -> impl Iterator<Item = String> {
+        let faults = self.config.faults.iter().enumerate();
+        faults.filter_map(|(index, fault)| {
+            let why = match (fault.frame, fault.after) {
+                (Some(_), _) if !self.config.follows_atomic_frames() => {
+                    "frame faults select atomic batches only with format = 2"
+                }
+                (Some(FrameKind::Ping | FrameKind::Gap | FrameKind::FlowError), _) => {
+                    "atomic batches have only the frames message, eob, flow-ack and pub-ack"
+                }
+                (_, Some(Trigger::Ping | Trigger::Gap | Trigger::FlowError | Trigger::FlowAck)) => {
+                    "atomic batches have only the triggers message, commit, stored and pub-ack"
+                }
+                _ => return None,
+            };
+            self.selects_only_atomic_publishers(fault)
+                .then(|| format!("fault {index} ({}) cannot fire: {why}", fault.word()))
+        })
+    }
+
+    fn selects_only_atomic_publishers(&self, fault: &Fault) -> bool {
+        let mut first = 0;
+        self.config.publishers.iter().all(|group| {
+            let own = first..first + group.count;
+            first = own.end;
+            group.client.is_atomic() || fault.publisher.is_some_and(|one| !own.contains(&one))
+        })
     }
 
     /// Groups whose message limit is below the length of their replay file. With `stop`, the end is deliberate.

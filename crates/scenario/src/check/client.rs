@@ -73,6 +73,12 @@ pub(super) fn foreign_keys(client: ClientKind) -> impl Iterator<Item = (&'static
             "requires client = \"jetstream-async\" or \"jetstream-sync\"",
         );
     }
+    if client != ClientKind::Atomic {
+        add(
+            &["atomic"],
+            "requires client = \"atomic\" (--client atomic)",
+        );
+    }
     if !client.commits() {
         let message = format!(
             "applies to batches, but client = \"{word}\" sends none; it is valid for \"core\", \
@@ -151,13 +157,27 @@ pub(crate) fn check_atomic(group: &Publishers, config: &Config, path: &KeyPath) 
         return refuse(path.key("client"), message);
     }
     let (max, owner) = atomic_batch_limit(group.client, config.server.as_ref());
-    if group.messages > max {
+    let knobs = group.atomic.filter(|_| group.client == ClientKind::Atomic);
+    let knobs = knobs.unwrap_or_default();
+    if group.messages > max && knobs.max_messages.is_none() {
+        let on_purpose = if group.client == ClientKind::Atomic {
+            ", or set atomic.max_messages = 0 to exceed it on purpose"
+        } else {
+            ""
+        };
         let message = format!(
             "{} is out of range for client = \"{word}\"; expected 1 to {max}, the {owner}'s \
-             atomic batch limit",
+             atomic batch limit{on_purpose}",
             group.messages
         );
         return refuse(path.key("messages"), message);
+    }
+    if let Some(ack_at) = knobs.ack_at.filter(|ack_at| *ack_at > group.messages) {
+        let message = format!(
+            "{ack_at} is out of range; expected up to {}, the number of messages per batch",
+            group.messages
+        );
+        return refuse(path.key("atomic").key("ack_at"), message);
     }
     if group.client == ClientKind::JetstreamExtraAtomic && group.commit == Commit::Eob {
         let message =

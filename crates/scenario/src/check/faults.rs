@@ -277,7 +277,7 @@ fn check_trigger(fault: &Fault, stream: &StreamSettings, path: &KeyPath) -> Chec
     Ok(())
 }
 
-/// Only the core client's connection can be made to refuse a publish.
+/// Only the connections of the built-in batch clients can be made to refuse a publish.
 fn check_refusal(fault: &Fault, config: &Config, path: &KeyPath) -> Checked {
     if !fault.refused {
         return Ok(());
@@ -299,12 +299,16 @@ fn check_refusal(fault: &Fault, config: &Config, path: &KeyPath) -> Checked {
     let groups = config.publishers.iter();
     let mut clients =
         groups.flat_map(|group| std::iter::repeat_n(group.client, group.count as usize));
+    let can_refuse = |client| {
+        client == ClientKind::Core
+            || (client == ClientKind::Atomic && config.follows_atomic_frames())
+    };
     let applies = match fault.publisher {
-        Some(publisher) => clients.nth(publisher as usize) == Some(ClientKind::Core),
-        None => clients.any(|client| client == ClientKind::Core),
+        Some(publisher) => clients.nth(publisher as usize).is_some_and(can_refuse),
+        None => clients.any(can_refuse),
     };
     if !applies {
-        let message = "needs client = \"core\"; use its profile key to model another client";
+        let message = "needs client = \"core\" or, in format 2, \"atomic\"; use their keys to model another client";
         return refuse(path.key("refused"), message);
     }
     Ok(())

@@ -172,7 +172,7 @@ pub enum Trigger {
     Commit,
     /// A publisher sends a ping.
     Ping,
-    /// A publisher receives a flow ack, including the first ack of a batch.
+    /// A fast publisher receives a flow ack, including the first ack of a batch.
     FlowAck,
     /// A publisher receives a gap report.
     Gap,
@@ -405,13 +405,13 @@ pub enum FaultPlace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FrameKind {
-    /// Start, append or commit (operations 0, 1, 2).
+    /// Start, append or commit (operations 0, 1, 2), or a message of an atomic batch.
     Message,
-    /// End-of-batch (operation 3).
+    /// End-of-batch (operation 3), also of an atomic batch.
     Eob,
     /// Ping (operation 4).
     Ping,
-    /// Flow ack, including the first ack of a batch.
+    /// Flow ack, including the first ack of a batch, or the empty ack of an atomic batch's message.
     FlowAck,
     /// Gap report.
     Gap,

@@ -71,7 +71,20 @@ impl Config {
             group.profile,
             ProfileName::Adr | ProfileName::JetstreamExtra
         );
-        self.format >= 2 || !is_original || group.knobs.is_some()
+        self.format >= 2 || !is_original || group.knobs.is_some() || group.atomic.is_some()
+    }
+
+    /// Whether frame faults select the frames of atomic batches, and `--exec` judges those of a program. Format 1
+    /// keeps its traces, in which they did not.
+    pub const fn follows_atomic_frames(&self) -> bool {
+        self.format >= 2
+    }
+
+    /// Whether `--exec` runs its program in place of `group`: a fast group, or an atomic one if there is no fast one.
+    pub fn is_replaced_by_program(&self, group: &Publishers) -> bool {
+        let mut groups = self.publishers.iter();
+        group.client.is_fast_ingest()
+            || (group.client.is_atomic() && !groups.any(|other| other.client.is_fast_ingest()))
     }
 }
 

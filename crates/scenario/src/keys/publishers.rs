@@ -10,6 +10,7 @@ use super::stream::STREAM;
 use crate::replay::timestamps::Moments;
 use tidegate_core::machine::Time;
 use tidegate_core::units::{Bytes, Span};
+use tidegate_model::batch::atomic::knobs::AtomicKnobs;
 use tidegate_model::batch::fast::knobs::KnobOverrides;
 
 /// Placeholder for the subject index.
@@ -177,6 +178,9 @@ pub struct Publishers {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-minimum" = "1ms", "x-maximum" = "1h"))]
     pub retry_wait: Option<Span>,
+    /// The acks, guards and error handling of `client = "atomic"`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub atomic: Option<AtomicKnobs>,
 }
 
 impl Default for Publishers {
@@ -228,6 +232,7 @@ impl Default for Publishers {
             stall_wait: None,
             retry_attempts: None,
             retry_wait: None,
+            atomic: None,
         }
     }
 }

@@ -41,8 +41,13 @@ pub struct Mark {
 }
 
 impl Mark {
-    pub(super) const fn new(at: Time, position: usize) -> Self {
+    pub(crate) const fn new(at: Time, position: usize) -> Self {
         Self { at, position }
+    }
+
+    /// The place after one more event.
+    pub(super) const fn next(self) -> Self {
+        Self::new(self.at, self.position + 1)
     }
 }
 

@@ -199,7 +199,9 @@ impl<'s, S: Substrate> World<'s, S> {
             let maker = maker.map_err(|message| {
                 SimError::new(&format!("publishers.{index}.headers"), &message)
             })?;
-            if let Some(programs) = programs.as_mut().filter(|_| group.client.is_fast_ingest()) {
+            if let Some(programs) = &mut programs
+                && settings.is_replaced_by_program(group)
+            {
                 let context = PublisherContext::new(Rc::clone(&shared), publisher);
                 let stagger = group.stagger.0.as_nanos().saturating_mul(nth.into());
                 let delay = group.start.0 + Time::from_nanos(stagger);
@@ -345,7 +347,7 @@ impl<'s, S: Substrate> World<'s, S> {
         self.finish(ended);
         let programs = self.programs.as_ref().expect("the run has programs");
         if ended != Ended::Stopped {
-            programs.processes.require_batches()?;
+            programs.processes.require_batches(self.settings)?;
         }
         self.complete_log(ended, programs.processes.endings())?;
         let mut contents = Contents::default();

@@ -107,7 +107,7 @@ fn modelled(
         options.contents_bytes_max = Options::default().contents_bytes_max;
         options.blank_contents = false;
         let mut groups = config.publishers.iter();
-        if groups.all(|group| group.client.is_fast_ingest()) {
+        if groups.all(|group| config.is_replaced_by_program(group)) {
             // Payloads may hold a process ID or the real date, which must not change the trace hash.
             options.digest = |_| 0;
         }

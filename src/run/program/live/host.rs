@@ -10,12 +10,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::Shared;
 use super::connection::{Arrival, Connection};
 use tidegate_core::machine::Time;
-use tidegate_driver::client::read_control_frame;
+use tidegate_driver::client::{
+    AtomicFrame, atomic_reply_kind, read_atomic_reply, read_control_frame,
+};
 use tidegate_driver::fault::{FrameAction, kind_of};
 use tidegate_live::Clock;
 use tidegate_model::event::PublisherId;
 use tidegate_model::nats::reply::{self, Parsed};
-use tidegate_model::nats::wire::{ClientFrame, ServerFrame};
+use tidegate_model::nats::wire::{ClientFrame, ServerFrame, Token};
 use tidegate_scenario::FrameKind;
 use tidegate_sim::program::{Input, Output, Process, SocketId, State};
 use tidegate_sim::serve::reply_kind;
@@ -41,8 +43,16 @@ pub(super) struct Host<'s, 'a> {
     arrivals: UnboundedReceiver<(SocketId, Arrival)>,
     inward: Lane<Option<ClientFrame>>,
     outward: Lane<Arrival>,
+    frames: FrameKinds,
     is_registered: bool,
     has_exited: bool,
+}
+
+/// Classifies frames for the faults.
+#[derive(Default)]
+struct FrameKinds {
+    /// The reply subjects of the frames of atomic batches.
+    atomic_replies: BTreeSet<Token>,
 }
 
 /// What is in transit in one direction. Towards the server, `None` ends the process's side.
@@ -74,6 +84,7 @@ impl<'s, 'a> Host<'s, 'a> {
             arrivals,
             inward: Lane::new(),
             outward: Lane::new(),
+            frames: FrameKinds::default(),
             is_registered: false,
             has_exited: false,
         }
@@ -151,7 +162,7 @@ impl<'s, 'a> Host<'s, 'a> {
             let publisher = self.publisher;
             self.shared
                 .record(|transcript| transcript.replied(publisher, frame));
-            action = self.fate(server_frame_kind(frame));
+            action = self.fate(self.frames.of_reply(frame));
         }
         self.outward.push(self.clock.now(), socket, arrival, action);
     }
@@ -203,7 +214,8 @@ impl<'s, 'a> Host<'s, 'a> {
                     }
                     self.shared
                         .record(|transcript| transcript.sent(publisher, socket, &mut frame));
-                    let action = self.fate(client_frame_kind(&frame));
+                    let kind = self.frames.of_request(&frame);
+                    let action = self.fate(kind);
                     self.inward.push(now, socket, Some(frame), action);
                 }
             }
@@ -222,7 +234,7 @@ impl<'s, 'a> Host<'s, 'a> {
         Ok(())
     }
 
-    /// Counts a frame of a fast batch, and returns what the scenario's faults do to it.
+    /// Counts a frame of a batch, and returns what the scenario's faults do to it.
     fn fate(&self, kind: Option<FrameKind>) -> FrameAction {
         let Some(kind) = kind else {
             return FrameAction::Pass;
@@ -328,22 +340,33 @@ async fn sleep_until(clock: Clock, at: Time) {
     }
 }
 
-fn client_frame_kind(frame: &ClientFrame) -> Option<FrameKind> {
-    let ClientFrame::Publish(publish) = frame else {
-        return None;
-    };
-    match reply::parse(publish.reply.as_ref()?.as_str()) {
-        Parsed::Fast(reply) => Some(kind_of(reply.operation)),
-        Parsed::NotFast | Parsed::BadPattern(_) | Parsed::BadBatchId => None,
+impl FrameKinds {
+    fn of_request(&mut self, frame: &ClientFrame) -> Option<FrameKind> {
+        let ClientFrame::Publish(publish) = frame else {
+            return None;
+        };
+        if let Some(frame) = AtomicFrame::of(publish) {
+            self.atomic_replies.extend(publish.reply.clone());
+            return Some(kind_of(frame.operation));
+        }
+        let inbox = publish.reply.as_ref()?;
+        self.atomic_replies.remove(inbox);
+        match reply::parse(inbox.as_str()) {
+            Parsed::Fast(reply) => Some(kind_of(reply.operation)),
+            Parsed::NotFast | Parsed::BadPattern(_) | Parsed::BadBatchId => None,
+        }
     }
-}
 
-fn server_frame_kind(frame: &ServerFrame) -> Option<FrameKind> {
-    let ServerFrame::Message(message) = frame else {
-        return None;
-    };
-    if !matches!(reply::parse(message.subject.as_str()), Parsed::Fast(_)) {
-        return None;
+    fn of_reply(&self, frame: &ServerFrame) -> Option<FrameKind> {
+        let ServerFrame::Message(message) = frame else {
+            return None;
+        };
+        if self.atomic_replies.contains(&message.subject) {
+            return atomic_reply_kind(read_atomic_reply(message)?);
+        }
+        if !matches!(reply::parse(message.subject.as_str()), Parsed::Fast(_)) {
+            return None;
+        }
+        reply_kind(read_control_frame(message).ok()?)
     }
-    reply_kind(read_control_frame(message).ok()?)
 }

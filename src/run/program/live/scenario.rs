@@ -45,12 +45,12 @@ pub(crate) fn check_live_program(
     }
     let config = &scenario.config;
     let mut groups = config.publishers.iter();
-    if !groups.all(|group| group.client.is_fast_ingest())
+    if !groups.all(|group| config.is_replaced_by_program(group))
         || !config.consumers.is_empty()
         || !config.probes.is_empty()
     {
         return refuse(
-            "runs only fast publishers live; remove the consumers, probes and other clients, or use \
+            "runs only fast or only atomic publishers live; remove the consumers, probes and other clients, or use \
              `tidegate sim --real-server`",
         );
     }

@@ -4,12 +4,20 @@
 //! replies by reply subject. Atomic batches have no pings, so a batch that exceeds the server's
 //! idle timeout is abandoned. ADR-50 [atomic.start, atomic.append].
 
+use super::knobs::{AtomicKnobs, OnNoResponders, OnTimeout};
+use crate::batch::fast::knobs::OnRefusedPublish;
 use crate::batch::fast::publisher::{End, Outcome};
 use crate::batch::message::AtomicCommit;
 use crate::nats::BatchSequence;
 use crate::nats::ack::PubAck;
-use crate::nats::header::Status;
+use crate::nats::error_code::ErrorCode;
+use crate::nats::header::{EXPECTED_LAST_MESSAGE_ID, EXPECTED_LAST_SEQUENCE, Status};
 use tidegate_core::machine::{Machine, Sink, Time};
+
+/// How often the application attempts a publish that its connection refuses.
+const ATTEMPTS: u32 = 100;
+/// What the headers of the batch protocol start with.
+const PROTOCOL_HEADERS: &str = "Nats-Batch-";
 
 /// Atomic publisher settings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -80,6 +88,9 @@ pub enum Action {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Publisher {
     settings: Settings,
+    knobs: AtomicKnobs,
+    /// The latest request, until it has been repeated after a timeout.
+    repeatable: Option<Action>,
     /// Highest batch sequence sent, excluding an EOB.
     sent: BatchSequence,
     /// Highest batch sequence that is known to be staged.
@@ -108,9 +119,69 @@ impl Publisher {
     pub const fn new(settings: Settings) -> Self {
         Self {
             settings,
+            knobs: AtomicKnobs::SAFE,
+            repeatable: None,
             sent: BatchSequence(0),
             acknowledged: BatchSequence(0),
             state: State::Open,
+        }
+    }
+
+    /// Replaces the safe behaviour, and the acks that the settings request.
+    #[must_use]
+    pub fn with_knobs(mut self, knobs: AtomicKnobs) -> Self {
+        self.settings.ack_first = knobs.ack_first;
+        self.settings.ack_every = knobs.ack_every.into();
+        self.knobs = knobs;
+        self
+    }
+
+    /// Whether a call waits for a reply.
+    pub const fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Blocked { .. } | State::Committing { .. })
+    }
+
+    /// Applies the client's guards to the next message, which has headers with these names. Returns `false` if they
+    /// have ended the batch.
+    pub fn admit<'n>(
+        &mut self,
+        mut headers: impl Iterator<Item = &'n str>,
+        out: &mut dyn Sink<Action>,
+    ) -> bool {
+        let is_restricted = |name: &str| {
+            name.starts_with(PROTOCOL_HEADERS)
+                || name == EXPECTED_LAST_MESSAGE_ID
+                || (name == EXPECTED_LAST_SEQUENCE && self.sent.0 > 0)
+        };
+        let limit = self.knobs.max_messages.filter(|limit| *limit > 0);
+        let error = if limit.is_some_and(|limit| self.sent.0 >= limit.into()) {
+            ErrorCode::AtomicTooLarge
+        } else if self.knobs.checks_headers && headers.any(is_restricted) {
+            ErrorCode::AtomicHeader
+        } else {
+            return true;
+        };
+        self.end(Outcome::ClientError, error.number(), None, out);
+        false
+    }
+
+    /// Steps with a call on a connection that may refuse to publish. `refuses` is called once per attempt.
+    pub fn attempt(
+        &mut self,
+        now: Time,
+        call: Input,
+        mut refuses: impl FnMut() -> bool,
+        out: &mut dyn Sink<Action>,
+    ) {
+        let reaction = self.knobs.on_refused_publish;
+        let retries = reaction == OnRefusedPublish::ReuseSequence;
+        if !refuses() || (retries && (1..ATTEMPTS).any(|_| !refuses())) {
+            self.step(now, call, out);
+        } else if reaction == OnRefusedPublish::SkipSequence && call == Input::Offer {
+            self.sent = self.sent.next();
+            self.emit_window_state(out);
+        } else {
+            self.step(now, Input::PublishFailed, out);
         }
     }
 
@@ -141,14 +212,16 @@ impl Publisher {
         self.sent = sequence;
         let every = self.settings.ack_every;
         let wants_reply = (self.settings.ack_first && sequence == BatchSequence(1))
-            || (every > 0 && sequence.0.is_multiple_of(every));
-        out.emit(Action::Publish {
+            || (every > 0 && sequence.0.is_multiple_of(every))
+            || self.knobs.ack_at.map(u64::from) == Some(sequence.0);
+        let publish = Action::Publish {
             commit: AtomicCommit::No,
             sequence,
             wants_reply,
-        });
+        };
+        out.emit(publish);
         if wants_reply {
-            let deadline = now + self.settings.ack_timeout;
+            let deadline = self.begin_wait(now, publish);
             self.state = State::Blocked { deadline };
             out.emit(Action::Blocked);
         } else {
@@ -171,15 +244,26 @@ impl Publisher {
         if !is_eob {
             self.sent = sequence;
         }
-        out.emit(Action::Publish {
+        let publish = Action::Publish {
             commit,
             sequence,
             wants_reply: true,
-        });
+        };
+        out.emit(publish);
         self.state = State::Committing {
-            deadline: now + self.settings.ack_timeout,
+            deadline: self.begin_wait(now, publish),
             sequence,
         };
+    }
+
+    /// Returns the deadline for the reply to `request`.
+    fn begin_wait(&mut self, now: Time, request: Action) -> Time {
+        match self.knobs.on_timeout {
+            OnTimeout::Wait => return Time::NEVER,
+            OnTimeout::ReuseSequence => self.repeatable = Some(request),
+            OnTimeout::InDoubt => {}
+        }
+        now + self.settings.ack_timeout
     }
 
     fn on_reply(&mut self, to: BatchSequence, reply: AtomicReply, out: &mut dyn Sink<Action>) {
@@ -189,9 +273,19 @@ impl Publisher {
         match reply {
             AtomicReply::Empty => self.on_empty(to, out),
             AtomicReply::PubAck(ack) => self.on_pub_ack(to, ack, out),
+            AtomicReply::Refused(_)
+                if self.knobs.ignores_commit_error
+                    && matches!(self.state, State::Committing { .. }) =>
+            {
+                self.acknowledged = self.sent;
+                self.end(Outcome::Committed, 0, None, out);
+            }
             AtomicReply::Refused(code) => self.end(Outcome::Refused, code, None, out),
             AtomicReply::Status(code) if code == Status::NO_RESPONDERS.code => {
-                self.end(Outcome::NoResponders, code, None, out);
+                match self.knobs.on_no_responders {
+                    OnNoResponders::Fail => self.end(Outcome::NoResponders, code, None, out),
+                    OnNoResponders::Cancel => self.end(Outcome::TimedOut, 0, None, out),
+                }
             }
             // Losing one message fails the whole batch.
             AtomicReply::Status(code) => self.end(Outcome::Refused, code, None, out),
@@ -219,7 +313,12 @@ impl Publisher {
     fn on_pub_ack(&mut self, to: BatchSequence, ack: PubAck, out: &mut dyn Sink<Action>) {
         let is_of_batch = match self.state {
             State::Committing { sequence, .. } => {
-                sequence == to && ack.count == Some(self.sent) && !ack.duplicate
+                let expected = if self.knobs.counts_eob {
+                    sequence
+                } else {
+                    self.sent
+                };
+                sequence == to && ack.count == Some(expected) && !ack.duplicate
             }
             State::Open | State::Blocked { .. } | State::Ended => false,
         };
@@ -282,8 +381,15 @@ impl Machine for Publisher {
     }
 
     fn wake(&mut self, now: Time, out: &mut dyn Sink<Action>) {
-        if self.due() <= now {
-            self.end(Outcome::TimedOut, 0, None, out);
+        if self.due() > now {
+            return;
+        }
+        match (self.repeatable.take(), &mut self.state) {
+            (Some(request), State::Blocked { deadline } | State::Committing { deadline, .. }) => {
+                *deadline = now + self.settings.ack_timeout;
+                out.emit(request);
+            }
+            _ => self.end(Outcome::TimedOut, 0, None, out),
         }
     }
 }

@@ -335,6 +335,12 @@ impl Front {
         self.names.batch_of(to.tag)
     }
 
+    /// Keeps a reply subject after its first reply, because a fault will cause another.
+    #[doc(hidden)]
+    pub fn expect_more_replies(&mut self, to: ReplyTo) {
+        self.names.keep(to.tag);
+    }
+
     /// The id of a batch, unless it was evicted.
     pub fn batch_id(&self, batch: BatchHandle) -> Option<&str> {
         self.names.batch_id(batch)

@@ -254,6 +254,15 @@ impl Names {
         })
     }
 
+    /// Lets a single-use tag take any number of replies.
+    pub(super) fn keep(&mut self, tag: u64) {
+        let index = tag.checked_sub(self.first_target);
+        let index = index.and_then(|index| usize::try_from(index).ok());
+        if let Some(Some(target)) = index.and_then(|index| self.targets.get_mut(index)) {
+            target.once = false;
+        }
+    }
+
     /// Releases a single-use tag after its reply.
     pub(super) fn answered(&mut self, tag: u64) {
         if tag & PACKED != 0 {

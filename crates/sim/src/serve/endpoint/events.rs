@@ -32,12 +32,23 @@ impl ServerEndpoint {
                 operation,
                 sequence,
             });
+        } else if let Some(frame) = self.atomic_frame(late) {
+            self.emit(&Event::Dropped {
+                batch: frame.batch,
+                cause,
+                operation: frame.operation,
+                sequence: frame.sequence,
+            });
         }
     }
 
     pub(super) fn emit(&mut self, event: &Event) {
-        self.trigger_on_event(event);
         self.tally.see(self.now, event);
+        self.emit_uncounted(event);
+    }
+
+    pub(super) fn emit_uncounted(&mut self, event: &Event) {
+        self.trigger_on_event(event);
         self.observer.see(self.now, event);
     }
 }

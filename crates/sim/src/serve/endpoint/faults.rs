@@ -107,6 +107,7 @@ impl ServerEndpoint {
         self.drop_in_flight(id);
         self.front.take_output(id);
         self.ports.abort(id);
+        self.observe_reset();
     }
 
     /// Injects a fault into a server. If the server goes down, its connections are reset.

@@ -1,5 +1,6 @@
 //! The protocol front end, server model and faults as one sans-IO state machine.
 
+mod atomic;
 mod events;
 mod faults;
 mod requests;
@@ -70,6 +71,7 @@ pub struct ServerEndpoint {
     observer: Box<dyn Observer>,
     tally: Tally,
     traffic: traffic::Traffic,
+    atomic: atomic::Atomic,
     /// Present while publishers are observed.
     requests: Option<requests::Requests>,
     now: Time,
@@ -114,6 +116,7 @@ impl ServerEndpoint {
             observer,
             tally: Tally::default(),
             traffic: traffic::Traffic::default(),
+            atomic: atomic::Atomic::default(),
             requests: None,
             now: Time::ZERO,
             ports: Ports::default(),
@@ -265,7 +268,9 @@ impl ServerEndpoint {
 
     /// Takes a connection's pending output.
     pub fn take_output(&mut self, id: ConnectionId) -> Bytes {
-        self.front.take_output(id)
+        let output = self.front.take_output(id);
+        self.observe_atomic_replies(&output);
+        output
     }
 
     /// Records that the socket accepted `bytes` of output.
@@ -341,10 +346,16 @@ impl ServerEndpoint {
     fn up(&mut self, id: ConnectionId, input: Input) {
         let mut action = FrameAction::Pass;
         if let Input::Publish(_, publish) = &input
-            && let Some((_, operation, _)) = publish.frame()
+            && let Some(operation) = publish
+                .frame()
+                .map(|(_, operation, _)| operation)
+                .or_else(|| self.accept_atomic(publish))
         {
             let publisher = self.publisher(id);
             action = self.frame_action(publisher, kind_of(operation));
+            if let (FrameAction::Twice(..), Some(to)) = (action, publish.reply) {
+                self.front.expect_more_replies(to);
+            }
         }
         if self.triggers.in_use() && self.trigger_on_input(id, &input) {
             return self.emit_lost(&InFlight::Up(id, input), DropCause::Cut);
@@ -364,6 +375,15 @@ impl ServerEndpoint {
                 && let Some(publisher) = self.publishers.get(&to.connection)
             {
                 action = self.frame_action(*publisher, kind);
+            }
+        } else if self.answers_atomic(to)
+            && let Some(kind) =
+                ControlFrame::of(&reply).map_or(Some(FrameKind::FlowAck), reply_kind)
+            && let Some(publisher) = self.publishers.get(&to.connection)
+        {
+            action = self.frame_action(*publisher, kind);
+            if matches!(action, FrameAction::Twice(..)) {
+                self.front.expect_more_replies(to);
             }
         }
         let late = InFlight::Down(to, reply);
@@ -511,13 +531,17 @@ impl ServerEndpoint {
     fn fact(&mut self, mut fact: Fact) {
         self.tally.note(&fact);
         let event = Event::of_fact(&fact, |batch| self.number(batch));
-        if let Some(Event::BatchForgotten { batch, idle: true }) = event {
-            self.observe_expiry(batch);
+        match event {
+            Some(Event::BatchForgotten { batch, idle: true }) => self.observe_expiry(batch),
+            Some(Event::StreamRewound { lost: 1.., .. }) => self.observe_rewind(),
+            _ => {}
         }
         if let Some(event) =
             event.or_else(|| stored_event(&mut fact, |payload| self.identify(payload)))
         {
             self.emit(&event);
+        } else {
+            self.emit_atomic_stored(&fact);
         }
         self.front
             .fact(self.now, &self.server, &fact, &mut self.ports);

@@ -62,7 +62,7 @@ impl ServerEndpoint {
         let frames: Vec<ClientFrame> =
             std::iter::from_fn(|| connection.decoder.next_frame().ok().flatten()).collect();
         for frame in frames {
-            self.inspect(frame);
+            self.inspect(id, frame);
         }
     }
 
@@ -81,7 +81,7 @@ impl ServerEndpoint {
         }
     }
 
-    fn inspect(&mut self, frame: ClientFrame) {
+    fn inspect(&mut self, id: ConnectionId, frame: ClientFrame) {
         let Some(requests) = &mut self.requests else {
             return;
         };
@@ -93,12 +93,13 @@ impl ServerEndpoint {
         };
         let inbox = publish.reply.as_ref().map_or("", Token::as_str);
         if matches!(reply::parse(inbox), Parsed::Fast(_)) {
-            requests.batch_subject = Some(publish.subject);
+            requests.batch_subject = Some(publish.subject.clone());
         } else if let Some(first) = requests.batch_subject.clone()
             && self.is_same_stream(first.as_str(), publish.subject.as_str())
         {
             // The publisher may be sending the messages of a failed batch in another way.
             self.traffic.leave_failures_behind();
         }
+        self.observe_atomic_publish(id, &publish);
     }
 }

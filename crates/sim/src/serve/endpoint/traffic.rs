@@ -1,6 +1,8 @@
 //! Infers the events of external publishers from their traffic, so that the judges can check them.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use super::ServerEndpoint;
 use super::requests::Requests;
@@ -20,12 +22,18 @@ const BLOCKED_AFTER: Time = Time::from_millis(50);
 #[derive(Default)]
 pub(super) struct Traffic {
     enabled: bool,
+    /// The number of fast and atomic batches so far.
+    opened: Rc<Cell<u32>>,
     open: BTreeMap<BatchNumber, Batch>,
     malformed: u64,
     has_unrecovered_failure: bool,
 }
 
 impl Traffic {
+    pub(super) fn opened(&self) -> Rc<Cell<u32>> {
+        Rc::clone(&self.opened)
+    }
+
     /// Records that a publisher continues with other messages, so it has survived the failures so far.
     pub(super) fn leave_failures_behind(&mut self) {
         self.has_unrecovered_failure = false;
@@ -49,10 +57,9 @@ impl ServerEndpoint {
     pub fn observe_publishers(&mut self) {
         self.traffic.enabled = true;
         self.requests = Some(Requests::default());
-        let mut opened = 0;
+        let opened = self.traffic.opened();
         self.number_batches(Box::new(move |_, _| {
-            opened += 1;
-            BatchNumber(opened - 1)
+            BatchNumber(opened.replace(opened.get() + 1))
         }));
     }
 
@@ -62,8 +69,8 @@ impl ServerEndpoint {
     }
 
     /// Whether an observed batch has failed, and nothing was published in its place.
-    pub const fn has_unrecovered_failure(&self) -> bool {
-        self.traffic.has_unrecovered_failure
+    pub fn has_unrecovered_failure(&self) -> bool {
+        self.traffic.has_unrecovered_failure || self.has_failed_atomic_batch()
     }
 
     /// Reports the publishers that have fallen silent as blocked. Call this periodically.
@@ -92,6 +99,7 @@ impl ServerEndpoint {
             };
             self.end_batch(number, outcome);
         }
+        self.end_atomic_batches();
     }
 
     #[inline]

@@ -28,11 +28,18 @@ impl ServerEndpoint {
     /// Counts a client's frame, and returns whether a triggered fault has reset its connection. As
     /// in the simulator, a fault without a delay starts before the server receives the frame.
     pub(super) fn trigger_on_input(&mut self, id: ConnectionId, input: &Input) -> bool {
-        if let Input::Publish(_, publish) = input
-            && let Some((batch, operation, sequence)) = publish.frame()
-        {
+        let Input::Publish(_, publish) = input else {
+            return self.is_broken(id);
+        };
+        let frame = match publish.frame() {
+            Some((batch, operation, sequence)) => Some((self.number(batch), operation, sequence)),
+            None => self
+                .atomic_request(publish)
+                .and_then(|frame| Some((frame.batch, frame.operation?, frame.sequence))),
+        };
+        if let Some((batch, operation, sequence)) = frame {
             let event = Event::Published {
-                batch: self.number(batch),
+                batch,
                 operation,
                 bytes: publish.payload.bytes,
                 sequence,
@@ -46,10 +53,16 @@ impl ServerEndpoint {
 
     /// Counts a reply once it has been written, so that the fault cannot discard its own trigger.
     pub(super) fn trigger_on_reply(&mut self, to: ReplyTo, reply: &Reply) {
-        if let (Some(batch), Some(frame)) = (self.front.batch_of(to), ControlFrame::of(reply))
-            && self.publishers.contains_key(&to.connection)
-        {
-            let event = Event::seen(self.number(batch), frame);
+        let frame = ControlFrame::of(reply);
+        let Some(frame) = frame.filter(|_| self.publishers.contains_key(&to.connection)) else {
+            return;
+        };
+        let batch = match self.front.batch_of(to) {
+            Some(batch) => Some(self.number(batch)),
+            None => self.atomic_reply(to).map(|reply| reply.batch),
+        };
+        if let Some(batch) = batch {
+            let event = Event::seen(batch, frame);
             self.unwritten.entry(to.connection).or_default().push(event);
         }
     }

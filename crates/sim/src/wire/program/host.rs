@@ -14,9 +14,10 @@ use crate::substrate::Clock;
 use crate::unmodelled::FeatureCheck;
 use crate::wire::publisher::PublisherContext;
 use tidegate_core::machine::Time;
+use tidegate_driver::client::AtomicFrame;
 use tidegate_model::nats::header::HeaderBlock;
 use tidegate_model::nats::reply::{self, Parsed};
-use tidegate_model::nats::wire::{ClientFrame, Publish, ServerFrame};
+use tidegate_model::nats::wire::{ClientFrame, Publish, ServerFrame, Token};
 use tidegate_scenario::{HeaderRule, Publishers};
 
 /// Simulated time advances only when every task is idle, so after this long all of them have scheduled their events.
@@ -215,11 +216,13 @@ impl Drop for Host {
 
 /// Applies the scenario's header rules, so that the server rejects messages without the program's help.
 pub(super) fn add_headers(publish: &mut Publish, rules: &[HeaderRule]) {
-    let Some(subject) = publish.reply.as_ref().filter(|_| !rules.is_empty()) else {
+    if rules.is_empty() {
         return;
-    };
-    let sequence = match reply::parse(subject.as_str()) {
-        Parsed::Fast(reply) if reply.operation.stores() => reply.sequence.0,
+    }
+    let inbox = publish.reply.as_ref().map_or("", Token::as_str);
+    let sequence = match (reply::parse(inbox), AtomicFrame::of(publish)) {
+        (Parsed::Fast(reply), _) if reply.operation.stores() => reply.sequence.0,
+        (_, Some(frame)) if frame.operation.stores() => frame.sequence.0,
         _ => return,
     };
     let applies = |rule: &&HeaderRule| (rule.from.into()..=rule.to.into()).contains(&sequence);

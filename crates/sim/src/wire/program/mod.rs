@@ -3,7 +3,7 @@
 //! `host` exchanges turns with a process, `sockets` holds its connections, `traffic` derives client events from its
 //! frames and reported calls, and `batch` decides how each of its batches ended. `resume` judges what it
 //! published after a failure. In a live run, `transcript` takes the place of `host`, and `read_back` that of the server's
-//! events.
+//! events. Atomic batches are followed by `atomic_traffic`, which `serve --exec` shares.
 //!
 //! That a program gave up on a batch often shows only later, for example when it reconnects without subscribing again.
 //! So the log is kept until the run ends, and completed before any observer sees it.
@@ -26,14 +26,14 @@ use self::traffic::Traffic;
 pub use self::transcript::Transcript;
 use super::publisher::{Mark, PublisherContext};
 use crate::SimError;
-use crate::program::Program;
+use crate::program::{Program, nothing_to_judge};
 use crate::substrate::LocalFuture;
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_core::units::Span;
 use tidegate_model::event::Event;
 use tidegate_observe::judge::{ClientChecks, Findings};
-use tidegate_scenario::{Config, Publishers};
+use tidegate_scenario::{ClientKind, Config, Publishers};
 
 /// Each process may need 100 MB.
 const MAX_PROCESSES: u32 = 64;
@@ -42,6 +42,7 @@ const MAX_PROCESSES: u32 = 64;
 pub(super) struct Programs<'a> {
     program: &'a dyn Program,
     seed: Seed,
+    follows_atomic_frames: bool,
     pub(super) processes: Processes,
     /// The first reason why the run says nothing about the program.
     error: Rc<OnceCell<String>>,
@@ -58,6 +59,7 @@ impl<'a> Programs<'a> {
         Ok(Self {
             program,
             seed,
+            follows_atomic_frames: config.follows_atomic_frames(),
             processes: Processes::default(),
             error: Rc::default(),
         })
@@ -76,7 +78,8 @@ impl<'a> Programs<'a> {
         let process = self.program.start(group, context.publisher, seed);
         let process = process.map_err(|why| error(&why))?;
         let context = Rc::new(context);
-        let traffic = Rc::new(RefCell::new(Traffic::new(Rc::clone(&context) as _, group)));
+        let traffic = Traffic::new(Rc::clone(&context) as _, group, self.follows_atomic_frames);
+        let traffic = Rc::new(RefCell::new(traffic));
         self.processes.0.push(Rc::clone(&traffic));
         let host = Host::new(context, process, traffic, group, clients);
         Ok(Box::pin(host.run(
@@ -114,11 +117,9 @@ pub(super) struct Processes(Vec<Rc<RefCell<Traffic>>>);
 
 impl Processes {
     /// Fails unless there is something to judge.
-    pub(super) fn require_batches(&self) -> Result<(), SimError> {
+    pub(super) fn require_batches(&self, config: &Config) -> Result<(), SimError> {
         if self.0.iter().all(|one| one.borrow().is_empty()) {
-            Err(error(
-                "the command published no fast batch, so there is nothing to judge",
-            ))
+            Err(error(nothing_to_judge(config)))
         } else {
             Ok(())
         }
@@ -134,13 +135,17 @@ impl Processes {
     pub(super) fn judged_settings(&self, config: &Config) -> Config {
         let shown = self.0.iter();
         let shown = shown.filter_map(|one| one.borrow().ack_timeout()).min();
-        let mut config = config.clone();
-        for group in &mut config.publishers {
-            if group.client.is_fast_ingest() {
+        let mut judged = config.clone();
+        for group in &mut judged.publishers {
+            if config.is_replaced_by_program(group) {
                 group.ack_timeout = Span(group.ack_timeout.0.min(shown.unwrap_or(Time::NEVER)));
+                // A program in place of an atomic publisher may publish fast batches too.
+                if group.client.is_atomic() {
+                    group.client = ClientKind::Core;
+                }
             }
         }
-        config
+        judged
     }
 
     /// How much the events reveal about the clients.
@@ -162,10 +167,10 @@ impl Processes {
 
 fn check_count(config: &Config) -> Result<(), SimError> {
     let groups = config.publishers.iter();
-    let fast = groups.filter(|group| group.client.is_fast_ingest());
-    match fast.map(|group| group.count).sum::<u32>() {
+    let replaced = groups.filter(|group| config.is_replaced_by_program(group));
+    match replaced.map(|group| group.count).sum::<u32>() {
         0 => Err(error(
-            "the scenario has no fast publisher to replace; remove its `client` key",
+            "the scenario has no fast or atomic publisher to replace; remove its `client` key",
         )),
         count if count > MAX_PROCESSES => Err(error(&format!(
             "each of the {count} publishers would be a process; use at most {MAX_PROCESSES}"

@@ -4,12 +4,11 @@
 //! whose fate the program could not know is correct, as is leaving out one that the stream rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use crate::atomic_traffic::identity_of;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Observer};
 use tidegate_model::nats::error_code::ErrorCode;
-use tidegate_model::nats::header::HeaderBlock;
 use tidegate_model::nats::wire::Publish;
 use tidegate_observe::judge::cause;
 
@@ -63,19 +62,12 @@ struct Sent {
 }
 
 impl Messages {
-    /// Records a message, with its position if it is part of a fast batch.
+    /// Records a message, with its position if it is part of a batch.
     pub(super) fn record(&mut self, position: Option<Position>, publish: &Publish) {
-        let block = publish.header.as_deref();
-        let block = block.and_then(|block| HeaderBlock::parse(block).ok());
-        let id = block.as_ref().and_then(|it| it.headers.get("Nats-Msg-Id"));
-        let mut hasher = DefaultHasher::new();
-        match id {
-            Some(id) => id.hash(&mut hasher),
-            None => (publish.subject.as_str(), &publish.payload[..]).hash(&mut hasher),
-        }
+        let identity = identity_of(publish);
         let sent = Sent {
-            identity: hasher.finish(),
-            has_id: id.is_some(),
+            identity: identity.hash,
+            has_id: identity.has_id,
             order: self.sent.len(),
         };
         match position {
@@ -84,7 +76,7 @@ impl Messages {
         }
     }
 
-    /// Every message of a fast batch.
+    /// Every message of a batch.
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> + '_ {
         self.sent.keys().copied()
     }

@@ -6,10 +6,11 @@ use std::rc::Rc;
 use super::batch::{Batch, Evidence, Moment};
 use super::context::Context;
 use super::resume::{Contents, Messages, Position};
+use crate::atomic_traffic::AtomicTraffic;
 use crate::program::{CallResult, Origin, SocketId, State};
 use crate::wire::publisher::Mark;
 use tidegate_core::machine::Time;
-use tidegate_driver::client::read_control_frame;
+use tidegate_driver::client::{AtomicFrame, read_control_frame};
 use tidegate_model::batch::fast::publisher::ControlFrame;
 use tidegate_model::event::{BatchNumber, Event, Outcome};
 use tidegate_model::nats::error_code::ErrorCode;
@@ -29,6 +30,9 @@ pub(super) struct Traffic {
     /// The outcome of a batch that the program leaves without a commit.
     uncommitted: Outcome,
     batches: Vec<Batch>,
+    /// Stays empty unless the scenario `follows_atomic_frames`.
+    atomic: AtomicTraffic,
+    follows_atomic_frames: bool,
     /// Indexes into `batches`: by ID, and of those that may still change.
     by_id: BTreeMap<String, usize>,
     active: BTreeSet<usize>,
@@ -51,7 +55,11 @@ pub(super) struct Traffic {
 }
 
 impl Traffic {
-    pub(super) fn new(context: Rc<dyn Context>, group: &Publishers) -> Self {
+    pub(super) fn new(
+        context: Rc<dyn Context>,
+        group: &Publishers,
+        follows_atomic_frames: bool,
+    ) -> Self {
         Self {
             context,
             outstanding_acks: group.outstanding_acks,
@@ -61,6 +69,8 @@ impl Traffic {
                 Commit::Eob | Commit::Message => Outcome::ClientError,
             },
             batches: Vec::new(),
+            atomic: AtomicTraffic::new(group),
+            follows_atomic_frames,
             by_id: BTreeMap::new(),
             active: BTreeSet::new(),
             malformed: BTreeSet::new(),
@@ -76,7 +86,7 @@ impl Traffic {
         }
     }
 
-    /// Records a frame from the program, and returns its position if it is a message of a fast batch.
+    /// Records a frame from the program, and returns its position if it is a message of a batch.
     pub(super) fn sent(&mut self, socket: SocketId, frame: &ClientFrame) -> Option<Position> {
         match frame {
             ClientFrame::Connect(_) => drop(self.connected.insert(socket)),
@@ -114,6 +124,12 @@ impl Traffic {
     }
 
     fn published(&mut self, socket: SocketId, publish: &Publish) -> Option<Position> {
+        if self.follows_atomic_frames
+            && let Some(frame) = AtomicFrame::of(publish)
+        {
+            return self.published_atomically(&frame, publish);
+        }
+        self.atomic.sent_otherwise(publish);
         let inbox = publish.reply.as_ref().map_or("", Token::as_str);
         let reply = match reply::parse(inbox) {
             Parsed::Fast(reply) => reply,
@@ -152,6 +168,24 @@ impl Traffic {
             return None;
         }
         let position = Some((self.batches[index].number, reply.sequence.0));
+        self.messages.record(position, publish);
+        position
+    }
+
+    fn published_atomically(&mut self, frame: &AtomicFrame, publish: &Publish) -> Option<Position> {
+        self.published_without_batch(&publish.subject);
+        if self.atomic.starts_batch(frame) {
+            let (now, publisher) = (self.context.mark(), self.context.publisher());
+            let number = self.context.new_batch(Some(&frame.id));
+            let started = self.atomic.open(now, publisher, number, &frame.id, publish);
+            self.emit([started]);
+        }
+        let events = self.atomic.sent(self.context.mark(), frame, publish);
+        self.emit(events);
+        if !frame.operation.stores() {
+            return None;
+        }
+        let position = Some((self.atomic.number_of(&frame.id)?, frame.sequence.0));
         self.messages.record(position, publish);
         position
     }
@@ -243,7 +277,10 @@ impl Traffic {
             return;
         };
         let Some((index, frame)) = self.reply_in(message) else {
-            return;
+            // The batch ends after the event of its last reply.
+            let after = self.context.mark().next();
+            let event = self.atomic.received(after, message);
+            return self.emit(event);
         };
         let event = self.batches[index].receive(frame, self.context.mark().at);
         self.emit([event]);
@@ -273,6 +310,13 @@ impl Traffic {
 
     /// Records the result of a call. That of a batch which has not reached a socket is not judged.
     pub(super) fn returned(&mut self, result: &CallResult) {
+        let is_atomic = match &result.batch {
+            Some(id) => self.atomic.number_of(id).is_some(),
+            None => self.atomic.latest() > self.batches.last().map(|batch| batch.number),
+        };
+        if is_atomic {
+            return self.atomic.returned(self.context.mark(), result);
+        }
         let index = match &result.batch {
             Some(id) => self.by_id.get(id).copied(),
             None => self.batches.len().checked_sub(1),
@@ -319,6 +363,7 @@ impl Traffic {
     /// Records that a connection broke. Its batches continue if the client subscribes again.
     pub(super) fn disconnected(&mut self, socket: SocketId) {
         self.connected.remove(&socket);
+        self.atomic.disconnected();
         self.leave_socket(socket, Evidence::Disconnected);
     }
 
@@ -348,6 +393,7 @@ impl Traffic {
         let (moment, idle) = (self.moment(), self.uncommitted);
         self.exit = Some((moment.mark.at, state == State::Finished));
         self.for_active(|batch| batch.leave(Evidence::Exit, moment, idle));
+        self.atomic.end(moment.mark, false);
         let is_explained = |why: &str| {
             let timeout = if mentions_timeout(why) {
                 Time::ZERO
@@ -355,7 +401,7 @@ impl Traffic {
                 self.ack_timeout
             };
             let mut batches = self.batches.iter();
-            batches.any(|batch| batch.explains_failure(timeout))
+            batches.any(|batch| batch.explains_failure(timeout)) || self.atomic.explains_failure()
         };
         let crash = match state {
             State::Failed(why) if !is_explained(&why) => Some(why),
@@ -367,7 +413,7 @@ impl Traffic {
             let batch = self.batches.last().map(|batch| batch.number);
             self.report(
                 cause::PUBLISHER_PANICKED,
-                batch,
+                batch.max(self.atomic.latest()),
                 format!("the command {why}"),
             );
         }
@@ -378,6 +424,7 @@ impl Traffic {
     pub(super) fn interrupted(&mut self) {
         let moment = self.moment();
         self.for_active(|batch| batch.leave(Evidence::Exit, moment, Outcome::Interrupted));
+        self.atomic.end(moment.mark, !self.connected.is_empty());
         self.finish();
     }
 
@@ -388,12 +435,13 @@ impl Traffic {
 
     /// Whether the program neither published a batch nor crashed.
     pub(super) const fn is_empty(&self) -> bool {
-        self.batches.is_empty() && self.violations.is_empty()
+        self.batches.is_empty() && self.atomic.is_empty() && self.violations.is_empty()
     }
 
     /// The events that end the batches, with their places in the log.
     pub(super) fn endings(&self) -> Vec<(Mark, Event)> {
-        self.batches.iter().flat_map(Batch::final_events).collect()
+        let fast = self.batches.iter().flat_map(Batch::final_events);
+        fast.chain(self.atomic.endings()).collect()
     }
 
     /// The shortest time after which the program gave up on a batch.
@@ -435,6 +483,11 @@ impl Traffic {
 
         let failed: Vec<_> = self.batches.iter().filter_map(Batch::failure).collect();
         let (at, has_succeeded) = self.exit.unwrap_or_else(|| (self.context.mark().at, false));
+        if !contents.is_uncertain {
+            let is_stored = |batch| contents.stored.contains(&(batch, 1));
+            let mistakes = self.atomic.mistakes(is_stored, has_succeeded);
+            findings.violations.extend(mistakes);
+        }
         let mut mistakes = self.messages.mistakes(&failed, contents, has_succeeded);
         mistakes.sort_by_key(|mistake| mistake.cause);
         mistakes.dedup_by_key(|mistake| mistake.cause);

@@ -61,7 +61,7 @@ impl<'a> Transcript<'a> {
     /// Creates an empty transcript with one process per publisher.
     ///
     /// # Errors
-    /// The scenario has no fast publishers, or too many.
+    /// The scenario has no fast or atomic publishers, or too many.
     pub fn new(config: &'a Config) -> Result<Self, SimError> {
         check_count(config)?;
         let log = Rc::new(Log {
@@ -78,7 +78,7 @@ impl<'a> Transcript<'a> {
                 log: Rc::clone(&log),
                 publisher: PublisherId(number),
             });
-            let traffic = Traffic::new(context, group);
+            let traffic = Traffic::new(context, group, config.follows_atomic_frames());
             processes.0.push(Rc::new(RefCell::new(traffic)));
             headers.push(group.sent_headers());
         }
@@ -183,13 +183,13 @@ impl<'a> Transcript<'a> {
     /// stored message in order, if the streams could be read back in full.
     ///
     /// # Errors
-    /// No program published a fast batch.
+    /// No program published a batch.
     pub fn judge(
         self,
         environment: &[(Time, Event)],
         stored: Option<&[Vec<u8>]>,
     ) -> Result<Observations, SimError> {
-        self.processes.require_batches()?;
+        self.processes.require_batches(self.config)?;
         let end = self.log.now.get();
         let mut events = merged(self.log.events.take(), self.processes.endings());
         events.extend_from_slice(environment);

@@ -210,4 +210,6 @@ pub enum CountCheck {
     Exact,
     /// A different count fails, unless a gap or flow error was reported.
     ExactUnlessReported,
+    /// A different count fails, but after a reported gap or flow error only a higher one does.
+    AtMostIfReported,
 }

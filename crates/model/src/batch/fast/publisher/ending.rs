@@ -60,6 +60,9 @@ impl Publisher {
             }
             CountCheck::Exact => count == self.sent,
             CountCheck::ExactUnlessReported => count == self.sent || self.failure_reported,
+            CountCheck::AtMostIfReported => {
+                count == self.sent || (self.failure_reported && count < self.sent)
+            }
         };
         if count_passes && (answers_commit || !self.knobs.pub_ack_must_match_commit) {
             Outcome::Committed
