@@ -113,6 +113,15 @@ fn kill_restart_and_partition_replay_exactly() {
 }
 
 #[test]
+fn answers_to_open_questions_hold() {
+    require!(*SERVER);
+    for file in crate::common::files("sims/adr-50-questions") {
+        let result = simulate(&std::fs::read_to_string(&file).unwrap());
+        assert_eq!(result["expected"], true, "{file}: {}", result["unmet"]);
+    }
+}
+
+#[test]
 fn every_client_passes_without_faults() {
     require!(*SERVER);
     for client in [

@@ -6,6 +6,7 @@
 mod common;
 
 mod api_latency;
+mod atomic;
 mod calibration;
 mod clients;
 mod cluster;

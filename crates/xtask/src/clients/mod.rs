@@ -1,5 +1,6 @@
 //! The tables in `docs/clients.md`.
 
+mod questions;
 mod situations;
 
 use std::collections::BTreeSet;
@@ -13,10 +14,10 @@ use situations::{SITUATIONS, scenario};
 
 const KNOWN_BUGS: &str = "sims/nats/known-bugs";
 
-/// A question, the situation that decides it, and its answers as knobs of the ADR-50 profile.
-const QUESTIONS: &[(&str, &str, &[&str])] = &[
+/// A decision, the situation that shows it, and its choices as knobs of the ADR-50 profile.
+const DECISIONS: &[(&str, &str, &[&str])] = &[
     (
-        "Does the client ping by itself? (9.2)",
+        "Does a blocked client ping by itself?",
         "Flow ack lost at a full window",
         &["ping_while_blocked=true", "ping_while_blocked=false"],
     ),
@@ -26,12 +27,7 @@ const QUESTIONS: &[(&str, &str, &[&str])] = &[
         &["ping_while_opening=true", "ping_while_opening=false"],
     ),
     (
-        "Is the count checked after a gap? (11.2)",
-        "Message lost before the commit",
-        &["count_check='exact'", "count_check='exact-unless-reported'"],
-    ),
-    (
-        "Does the end-of-batch marker count? (11.3)",
+        "Does a ping's sequence include the end-of-batch marker?",
         "Slow R3 commit of 3 messages",
         &["ping_counts_eob=false", "ping_counts_eob=true"],
     ),
@@ -74,7 +70,9 @@ pub(crate) fn document() -> Generated {
     let text = format!(
         include_str!("page.txt"),
         situations = situations(),
-        questions = questions(),
+        answers = questions::answers(),
+        measurements = questions::measurements(),
+        decisions = decisions(),
         bugs = known_bugs(),
         knobs = knobs(),
     );
@@ -92,6 +90,10 @@ fn run(overrides: &[&str], client: &str) -> RunResult {
 
 /// The causes of a run's findings or, without any, the results of its calls.
 fn outcome(result: &RunResult) -> String {
+    causes(result).unwrap_or_else(|| ending(result))
+}
+
+fn causes(result: &RunResult) -> Option<String> {
     let stalls = result
         .stalls
         .iter()
@@ -103,9 +105,11 @@ fn outcome(result: &RunResult) -> String {
         .map(|violation| &violation.cause)
         .chain(stalls);
     let causes: BTreeSet<_> = causes.map(|cause| format!("**{cause}**")).collect();
-    if !causes.is_empty() {
-        return causes.into_iter().collect::<Vec<_>>().join(", ");
-    }
+    (!causes.is_empty()).then(|| causes.into_iter().collect::<Vec<_>>().join(", "))
+}
+
+/// How the first batch ended for the application.
+fn ending(result: &RunResult) -> String {
     let ending = &result.totals.batches.endings[0];
     match ending.code {
         0 => ending.outcome.as_str().to_owned(),
@@ -133,9 +137,9 @@ fn situations() -> String {
     table
 }
 
-fn questions() -> String {
+fn decisions() -> String {
     let mut table = String::new();
-    for (question, situation, answers) in QUESTIONS {
+    for (question, situation, answers) in DECISIONS {
         let (_, overrides) = SITUATIONS
             .iter()
             .find(|(name, _)| name == situation)
