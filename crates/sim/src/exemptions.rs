@@ -7,6 +7,7 @@ use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Observer, Outcome, PublisherId};
 use tidegate_model::nats::BatchSequence;
 use tidegate_model::nats::error_code::ErrorCode;
+use tidegate_model::nats::header::Status;
 use tidegate_observe::judge::{Findings, cause};
 use tidegate_scenario::{Fault, FaultAction, FrameKind};
 
@@ -94,8 +95,9 @@ impl<'a> Exemptions<'a> {
             Event::GapSeen { .. } => batch.has_gap = true,
             Event::BatchEnded { outcome, code, .. } => {
                 batch.ended = true;
-                // An atomic client's own guard stands in for the server's error reply.
-                batch.disturbed |= batch.is_atomic && GUARD_ERRORS.contains(&code);
+                // An atomic client's guard stands in for the server's error, and jetstream-extra's 503 has no event.
+                batch.disturbed |= batch.is_atomic
+                    && (GUARD_ERRORS.contains(&code) || code == Status::NO_RESPONDERS.code);
                 let has_failed = !matches!(
                     outcome,
                     Outcome::Committed | Outcome::Abandoned | Outcome::Interrupted
