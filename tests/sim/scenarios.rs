@@ -9,7 +9,7 @@ use tidegate_model::event::{Event, Observer, Outcome};
 use tidegate_observe::measure::{LossReport, LostRange};
 use tidegate_scenario::{ClientKind, Defect, Lane, Substrate};
 
-/// The built-in client runs in both lanes, and other clients in the wire lane only.
+/// The built-in fast, async and sync clients run in both lanes, and other clients in the wire lane only.
 fn lanes(scenario: &Scenario) -> Vec<Lane> {
     let lanes = [Lane::Event, Lane::Wire(Substrate::Event)];
     let runs = |lane: &Lane| scenario.check_simulatable(*lane).is_ok();
@@ -24,7 +24,9 @@ fn every_scenario_meets_expectations() {
         let scenario = Scenario::read(&file).unwrap();
         let lanes = lanes(&scenario);
         let groups = &scenario.settings.publishers;
-        let of_others = groups.iter().any(|group| group.client != ClientKind::Core);
+        let of_others = groups
+            .iter()
+            .any(|group| group.client != ClientKind::Core && !group.client.is_plain());
         assert_eq!(lanes.len(), if of_others { 1 } else { 2 }, "{file}");
         for lane in lanes {
             for seed in 1..=common::env_or("TIDEGATE_SCENARIO_SEEDS", 2) {
