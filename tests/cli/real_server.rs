@@ -509,7 +509,7 @@ fn check_storage_bugs(checkout: &str) {
             "[stream]\nreplicas = 3",
             "replicas-apply-the-same",
         ),
-        ("remove", atomic, "the-stream-has-what-acks-cover"),
+        ("remove", atomic, "partial-batch-stored"),
         ("repeat", repeated, "nothing-stored-twice"),
         ("twice", "client = 'publish'", "nothing-stored-twice"),
         (
@@ -528,6 +528,11 @@ fn check_storage_bugs(checkout: &str) {
         );
         assert_eq!(simulate(&scenario)["expected"], true, "{bug}");
     }
+    // Format 1 has no judges of atomic batches, so the read-back reports the loss.
+    let scenario =
+        format!("format = 1\n[[publishers]]\nmessages = 20\nsubject = 'tidegate.remove'\n{atomic}");
+    let result = simulate_on(checkout, &scenario, &[]);
+    assert_eq!(causes(&result), ["the-stream-has-what-acks-cover"]);
 }
 
 /// Each applies to the stream with its own name.
