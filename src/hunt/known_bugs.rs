@@ -3,7 +3,7 @@
 use crate::run::ORBIT;
 use tidegate_hunt::KnownBug;
 use tidegate_observe::judge::cause;
-use tidegate_scenario::ProfileName;
+use tidegate_scenario::{Config, ProfileName};
 use tidegate_sim::program::Package;
 
 /// A released version of a package, and the profile that was compared with it.
@@ -128,6 +128,14 @@ impl Release {
     pub(super) fn of(package: &Package) -> Option<&'static Self> {
         let mut releases = RELEASES.iter();
         releases.find(|it| it.name == package.name && it.version == package.version)
+    }
+
+    /// The release whose unmodified profile all publishers have.
+    pub(super) fn of_profile(config: &Config) -> Option<&'static Self> {
+        RELEASES.iter().find(|release| {
+            let mut groups = config.publishers.iter();
+            groups.all(|group| group.profile == release.profile && group.knobs.is_none())
+        })
     }
 
     /// The label for `cause`, if the release is known to have it.

@@ -113,6 +113,15 @@ fn kill_restart_and_partition_replay_exactly() {
 }
 
 #[test]
+fn answers_to_open_questions_hold() {
+    require!(*SERVER);
+    for file in crate::common::files("sims/adr-50-questions") {
+        let result = simulate(&std::fs::read_to_string(&file).unwrap());
+        assert_eq!(result["expected"], true, "{file}: {}", result["unmet"]);
+    }
+}
+
+#[test]
 fn every_client_passes_without_faults() {
     require!(*SERVER);
     for client in [
@@ -500,7 +509,7 @@ fn check_storage_bugs(checkout: &str) {
             "[stream]\nreplicas = 3",
             "replicas-apply-the-same",
         ),
-        ("remove", atomic, "the-stream-has-what-acks-cover"),
+        ("remove", atomic, "partial-batch-stored"),
         ("repeat", repeated, "nothing-stored-twice"),
         ("twice", "client = 'publish'", "nothing-stored-twice"),
         (
@@ -519,6 +528,11 @@ fn check_storage_bugs(checkout: &str) {
         );
         assert_eq!(simulate(&scenario)["expected"], true, "{bug}");
     }
+    // Format 1 has no judges of atomic batches, so the read-back reports the loss.
+    let scenario =
+        format!("format = 1\n[[publishers]]\nmessages = 20\nsubject = 'tidegate.remove'\n{atomic}");
+    let result = simulate_on(checkout, &scenario, &[]);
+    assert_eq!(causes(&result), ["the-stream-has-what-acks-cover"]);
 }
 
 /// Each applies to the stream with its own name.

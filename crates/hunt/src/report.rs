@@ -192,6 +192,7 @@ impl Report {
     }
 }
 
+/// A precision, as in `{report:.3}`, limits how many findings are shown in full. Each further one gets a line.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let noun = match self.baseline {
@@ -217,8 +218,17 @@ impl fmt::Display for Report {
                 "This rules out a failure rate above 1 in {runs}, with 95% confidence."
             )?;
         }
-        for finding in &self.findings {
+        let in_full = f.precision().unwrap_or(usize::MAX).min(self.findings.len());
+        let (first, further) = self.findings.split_at(in_full);
+        for finding in first {
             write!(f, "\n{finding}")?;
+        }
+        if !further.is_empty() {
+            writeln!(f, "\nFurther findings:")?;
+        }
+        for finding in further {
+            let seeds = counted(finding.occurrences, "seed");
+            writeln!(f, "{seeds:>16}  {}", finding.summary())?;
         }
         if !self.filtered.is_empty() {
             writeln!(f, "\nOther causes, not shrunk:")?;

@@ -33,6 +33,8 @@ use tidegate_core::units::Span;
 use tidegate_report::{escape_html, printable, shell_word, write_atomically};
 use tidegate_scenario::{ProfileName, Spec, nearest, synonyms};
 
+/// So many findings fit on one screen. The index page has them all.
+const FINDINGS_IN_FULL: usize = 4;
 const REPORT_FILE: &str = "hunt.json";
 /// The workload flags that hunt refuses.
 const REFUSED: [&str; 3] = ["slo", "duration", "consumers"];
@@ -485,7 +487,13 @@ fn json(report: &Report) -> String {
 }
 
 fn text(report: &Report) -> String {
-    let mut text = report.to_string();
+    // A finding without a file is printed with its scenario, which would otherwise be lost.
+    let is_saved = report.findings.iter().all(|finding| finding.file.is_some());
+    let mut text = if is_saved {
+        format!("{report:.FINDINGS_IN_FULL$}")
+    } else {
+        report.to_string()
+    };
     let notes = report.findings.iter().flat_map(|finding| &finding.notes);
     let (server, all) = (
         notes.filter(|note| note.starts_with(SERVER_ONLY)).count(),
