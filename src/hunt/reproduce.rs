@@ -266,16 +266,25 @@ fn diagnosis(
     let client = if groups.all(|group| group.client.is_atomic()) {
         "the default atomic client"
     } else {
-        "profile adr-50"
+        "the client that ADR-50 describes"
     };
     match (space.server_bug(resolved, cause), is_in_client) {
         (Some(bug), true) => Some(format!(
-            "Client and server: it disappears with {client}, or without the bug {bug}."
+            "Client and server: fix either side. It needs the server's known bug {bug}, and does not occur with {client}."
         )),
         (Some(bug), false) => Some(format!(
             "{SERVER_ONLY} this is the known bug {bug} of nats-server, which affects a correct client too."
         )),
-        (None, true) => Some(format!("Client: it disappears with {client}.")),
+        (None, true) => {
+            let is_profile = space.command.is_none() && space.publisher.is_none();
+            let release = Release::of_profile(resolved).filter(|_| is_profile);
+            Some(match release.and_then(|release| release.bug(cause)) {
+                Some(bug) => format!("Client: {bug}"),
+                None => format!(
+                    "Client: the fault is on this side, since it does not occur with {client}."
+                ),
+            })
+        }
         (None, false)
             if space.real_server.is_some() && space.in_model(resolved, cause).is_none() =>
         {
