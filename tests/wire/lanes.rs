@@ -151,7 +151,11 @@ fn scenarios_give_the_same_frames_in_both_lanes() {
                         batch.actions.sort_by_key(|action| action.is_stored());
                     }
                 }
-                assert!(!batch.sent.is_empty() && !batch.answered.is_empty());
+                // The server's replies to async and sync publishers have no events.
+                let mut groups = scenario.settings.publishers.iter();
+                let is_plain = groups.all(|group| group.client.is_plain());
+                assert!(!batch.sent.is_empty(), "{file}");
+                assert!(is_plain || !batch.answered.is_empty(), "{file}");
                 let difference = batch.first_difference(&other);
                 let name = name.split(" Batch").next().unwrap();
                 assert_eq!(difference, None, "{file} at {seed}: batch {name}");
