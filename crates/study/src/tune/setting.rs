@@ -254,7 +254,10 @@ pub(super) fn coarse_flows(scenario: &Spec, live: bool) -> Vec<u16> {
         return SIM_FLOWS.to_vec();
     };
     // While only some publishers have a batch open, each is granted more.
-    let always_active = workload::is_steady(scenario) && config.publishers.len() == 1;
+    let closes_between_bursts =
+        |group: &Publishers| group.burst > 1 && group.messages <= group.burst;
+    let always_active = workload::is_steady(scenario)
+        && matches!(config.publishers.as_slice(), [group] if !closes_between_bursts(group));
     let highest = if always_active {
         budget.share
     } else {

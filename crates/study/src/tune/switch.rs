@@ -135,10 +135,15 @@ impl Switch {
         let Some(batched) = with_a_batch_per_burst(&fast) else {
             return Ok(one_batch);
         };
-        let per_burst = Self {
+        let mut per_burst = Self {
             commits_each_burst: true,
             ..Self::of(evaluator, &batched, before, margin)?
         };
+        // Publishers that send as fast as they can have no bursts, and so no reason to commit.
+        if let Some((short, long)) = per_burst.after.as_mut().zip(one_batch.after) {
+            let highest = &mut short.highest_throughput_per_second;
+            *highest = highest.max(long.highest_throughput_per_second);
+        }
         let p99 = |switch: &Self| {
             switch
                 .after
@@ -210,7 +215,7 @@ impl Switch {
         });
         if needs_other_window {
             sentences.push(format!(
-                "That setting suits this load, and peaks at {}; the highest throughput needs a larger window.",
+                "That setting suits this load, and peaks at {}; the highest throughput needs a larger window or longer batches.",
                 rate(best.peak())
             ));
         }
