@@ -58,7 +58,8 @@ fn main() -> ExitCode {
 
 /// The acknowledged messages per second.
 fn simulate(arguments: &str) -> f64 {
-    let binary = std::env::var_os("TIDEGATE").unwrap_or(env!("CARGO_BIN_EXE_tidegate").into());
+    let binary =
+        std::env::var_os("TIDEGATE").unwrap_or_else(|| env!("CARGO_BIN_EXE_tidegate").into());
     let output = Command::new(binary)
         .args(["sim", "--json"])
         .args(arguments.split_whitespace())

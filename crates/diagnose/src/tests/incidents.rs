@@ -4,8 +4,7 @@ use rand::RngExt as _;
 use serde_json::json;
 use tidegate_core::seed::Seed;
 
-use super::{folder, read, recorded, report, report_all};
-use crate::incident::cause;
+use super::{read, recorded, report, report_all};
 
 /// Adds a line before the first one that contains `marker`, with the same timestamp.
 fn insert(log: &str, marker: &str, text: &str) -> String {

@@ -67,9 +67,9 @@ impl Tuning {
         });
         let is_other = |baseline: &&Baseline| baseline.candidate.setting != best.setting;
         let mut sentences = Vec::new();
-        if !current
+        if current
             .filter(is_other)
-            .is_some_and(|current| current.p99_change.is_some())
+            .is_none_or(|current| current.p99_change.is_none())
         {
             sentences.push(self.own_figures(best));
         }

@@ -31,7 +31,7 @@ pub(super) fn explain(search: &Search, best: &Candidate) -> String {
             .filter(|one| one.setting.has_timers_of(search.template));
         all.filter(|one| one.setting.window.is_like(best.setting.window))
     };
-    let flow = cap_of(best).map_or(best.setting.window.size(), |budget| budget.share);
+    let flow = cap_of(best).map_or_else(|| best.setting.window.size(), |budget| budget.share);
     // The nearest flows may be indistinguishable from the best, which explains nothing.
     let tied = search.ranking().tied_with(best);
     let distinct = || row().filter(|one| !tied.contains(&one.setting));
