@@ -49,7 +49,7 @@ pub struct Config {
     /// Publisher groups; at least one is required.
     #[schemars(length(min = 1, max = 1000))]
     pub publishers: Vec<Publishers>,
-    /// Consumer groups. The simulator runs them only with `[cluster]`.
+    /// Consumer groups. The simulator runs them only with `[cluster]` or an SLO on them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 0, max = 100))]
     pub consumers: Vec<Consumers>,

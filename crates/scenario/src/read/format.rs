@@ -1,4 +1,4 @@
-//! Scenario format versions, which differ only in their defaults.
+//! Scenario format versions, and the defaults in which they differ.
 //!
 //! The `Default` implementations hold the format 1 values, and [`upgrade`] replaces those that
 //! format 2 changed. Results store every resolved value, so they need no upgrade.
