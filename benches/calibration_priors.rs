@@ -7,10 +7,13 @@
 
 #![expect(clippy::expect_used, reason = "a benchmark may panic")]
 
-use std::process::{Command, ExitCode};
+mod binary;
 
-use serde_json::Value;
+use std::process::ExitCode;
+
 use tidegate_core::units::Span;
+
+use self::binary::tidegate;
 
 const TOLERANCE: f64 = 0.15;
 const REFERENCE: &str = include_str!("../crates/scenario/src/reference.toml");
@@ -74,16 +77,4 @@ fn speed_up(calibration: &str) -> f64 {
             .expect("a result has a throughput")
     });
     separate / shared
-}
-
-fn tidegate(line: &str) -> Value {
-    let binary =
-        std::env::var("TIDEGATE").unwrap_or_else(|_| env!("CARGO_BIN_EXE_tidegate").to_owned());
-    let output = Command::new(binary)
-        .args(line.split_whitespace())
-        .arg("--json")
-        .output()
-        .expect("tidegate starts");
-    serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|_| panic!("{line}: {}", String::from_utf8_lossy(&output.stderr)))
 }

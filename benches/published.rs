@@ -3,10 +3,13 @@
 
 #![expect(clippy::expect_used, reason = "a benchmark may panic")]
 
-use std::process::{Command, ExitCode};
+mod binary;
+
+use std::process::ExitCode;
 
 use serde::Deserialize;
-use serde_json::Value;
+
+use self::binary::tidegate;
 
 const MEASUREMENTS: &str = include_str!("../results/published.toml");
 /// The errors that `docs/accuracy.md` states, as factors.
@@ -58,17 +61,8 @@ fn main() -> ExitCode {
 
 /// The acknowledged messages per second.
 fn simulate(arguments: &str) -> f64 {
-    let binary =
-        std::env::var_os("TIDEGATE").unwrap_or_else(|| env!("CARGO_BIN_EXE_tidegate").into());
-    let output = Command::new(binary)
-        .args(["sim", "--json"])
-        .args(arguments.split_whitespace())
-        .output()
-        .expect("tidegate starts");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments}: {errors}");
-    let result: Value = serde_json::from_slice(&output.stdout).expect("a result");
-    result["throughput"]["messages_per_second"]
-        .as_f64()
-        .expect("a throughput")
+    let result = tidegate(&format!("sim {arguments}"));
+    assert_eq!(result["expected"], true, "{arguments}: {}", result["unmet"]);
+    let throughput = &result["throughput"]["messages_per_second"];
+    throughput.as_f64().expect("a throughput")
 }
