@@ -19,6 +19,7 @@ import (
 )
 
 func main() {
+	status := 0
 	tidegate.Run(func() {
 		connection, err := nats.Connect(os.Getenv("NATS_URL"), tidegate.Option())
 		if err != nil {
@@ -27,10 +28,12 @@ func main() {
 		defer connection.Close()
 		if ack, err := publish(connection); err != nil {
 			fmt.Println("failed:", err)
+			status = 1
 		} else {
 			fmt.Println("committed", ack.BatchSize)
 		}
 	})
+	os.Exit(status)
 }
 
 func publish(connection *nats.Conn) (*jetstreamext.BatchAck, error) {

@@ -35,5 +35,6 @@ try {
 } catch (error) {
   const outcome = error.name === "TimeoutError" ? "timed out" : String(error.message);
   console.log(JSON.stringify({ outcome, sent, acked }));
+  process.exitCode = 1;
 }
 await connection.close();

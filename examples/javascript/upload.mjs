@@ -14,5 +14,6 @@ try {
   console.log(JSON.stringify({ outcome: "stored", chunks: info.chunks }));
 } catch (error) {
   console.log(JSON.stringify({ outcome: String(error) }));
+  process.exitCode = 1;
 }
 await connection.close();

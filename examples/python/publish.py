@@ -51,7 +51,10 @@ async def main():
         print("committed:", await publish(batch))
     except Exception as error:
         print("failed:", repr(error))
-    await connection.close()
+        return 1
+    finally:
+        await connection.close()
+    return 0
 
 
-asyncio.run(main())
+sys.exit(asyncio.run(main()))

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::notes::sim_notes;
-use super::program::ignored_keys;
+use super::program::{Launcher, ignored_keys};
 use super::record::record;
 use super::stopwatch::Stopwatch;
 use super::usage::add_usage;
@@ -33,13 +33,11 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
         scenario.check_simulatable(lane)?;
     }
     let seed = options.seed_of(scenario);
+    let command = options.command.as_ref();
+    let launcher = command.map(|command| command.program(&scenario.file, config));
     let simulate = |control: RunControl<'_>| {
         let (config, publisher) = (&scenario.config, options.publisher.as_ref());
-        let program = options
-            .command
-            .as_ref()
-            .map(|command| command.program(&scenario.file, config));
-        let program = program.as_ref().map(|program| program as &dyn Program);
+        let program = launcher.as_ref().map(|program| program as &dyn Program);
         let simulated = match (&servers, program) {
             (Some(servers), _) => {
                 tidegate_sim::simulate_on(config, seed, servers, program, control)
@@ -89,7 +87,8 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
         outcome.end.as_nanos(),
     );
     let mut notes = sim_notes(&outcome);
-    notes.extend(options.command.as_ref().map(|_| ignored_keys(config)));
+    notes.extend(launcher.as_ref().and_then(Launcher::note));
+    notes.extend(command.map(|_| ignored_keys(config)));
     let record = record(World::Sim, scenario, seed, outcome.seen, notes);
     let lane_option = match options.lane {
         None | Some(Lane::Event) => "",

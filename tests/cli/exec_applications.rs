@@ -1,6 +1,7 @@
 //! Applications under `--exec`: inherited bugs, baselines, resuming, threads, and confirmation on real servers.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
@@ -75,6 +76,104 @@ fn live(sandbox: &Sandbox, scenario: &str, command: &str) -> CommandOutput {
     let arguments = ["live", scenario, "--json", PATIENT, "--exec", command];
     let mut live = sandbox.command(&arguments);
     crate::sandbox::wait(live.env("NATS_SERVER", server_binary()).spawn().unwrap())
+}
+
+/// The command of `resumer.mjs`, or `None` without Node.js and npm.
+static RESUMER: LazyLock<Option<String>> = LazyLock::new(|| {
+    let copy = packages::JAVASCRIPT.as_ref()?.join("resumer.mjs");
+    std::fs::copy(project("tests/clients/resumer.mjs"), copy).unwrap();
+    packages::node("resumer.mjs")
+});
+const LOSES_MESSAGE_8: &str = "toml:format = 2\nserver.all_repaired = true\n\
+                               faults = [{ action = 'drop', frame = 'message', nth = 8 }]\n[[publishers]]";
+const UNJUDGED: &str = "skipped messages cannot be ruled out";
+
+/// Simulates `resumer.mjs` with a gap in its first batch, and returns whether it skipped and whether that is in doubt.
+fn resume(resumer: &str, words: &str) -> (bool, bool) {
+    let command = format!("{resumer} {words}");
+    let arguments = [
+        "sim",
+        LOSES_MESSAGE_8,
+        "--json",
+        PATIENT,
+        "--exec",
+        &command,
+    ];
+    let result = Sandbox::new().run(&arguments).document();
+    let causes = causes(&result);
+    for wrong in [REPEATED, "publisher-panicked"] {
+        assert!(!causes.contains(&wrong), "{words}: {result}");
+    }
+    let is_in_doubt = result["notes"].to_string().contains(UNJUDGED);
+    (causes.contains(&SKIPPED), is_in_doubt)
+}
+
+#[test]
+fn swallowed_failure_is_a_skip() {
+    let resumer = require!(RESUMER.as_ref());
+    assert_eq!(resume(resumer, "swallow"), (true, false));
+    assert_eq!(resume(resumer, "swallow equal"), (true, false));
+    assert_eq!(resume(resumer, "report"), (false, false));
+}
+
+#[test]
+fn fallback_must_not_skip() {
+    let resumer = require!(RESUMER.as_ref());
+    assert_eq!(resume(resumer, "fallback"), (false, false));
+    assert_eq!(resume(resumer, "fallback skip"), (true, false));
+}
+
+#[test]
+fn equal_payloads_are_compared_in_order() {
+    let resumer = require!(RESUMER.as_ref());
+    for words in ["equal skip", "equal fallback skip"] {
+        assert_eq!(resume(resumer, words), (true, false), "{words}");
+    }
+    // A skip of three messages would look the same.
+    for words in ["equal", "equal fallback", "equal later"] {
+        assert_eq!(resume(resumer, words), (false, true), "{words}");
+    }
+    let command = format!("{resumer} equal");
+    let green = hunt(
+        &Sandbox::new(),
+        &command,
+        &[LOST_MESSAGE, "--cause", SKIPPED],
+    )
+    .expect(0);
+    assert!(green.err.contains(UNJUDGED), "{}", green.err);
+}
+
+#[test]
+fn timeout_in_the_reconnect_buffer_has_a_fault() {
+    let resumer = require!(RESUMER.as_ref());
+    // The second batch starts during the cut, and leaves the client after its call has failed.
+    let scenario = "toml:faults = [{ action = 'cut', after = 'commit', until = '5s' }]\n\
+                    stream.replicas = 3\nnetwork.route_latency = '10ms'\n[[publishers]]";
+    let arguments = [scenario, "--seeds=26..26", COUNT_ONLY];
+    let report = hunt(&Sandbox::new(), resumer, &arguments).expect(0);
+    let report = report.document();
+    assert!(
+        !ids(&report["filtered"]).contains(&"failure-without-fault"),
+        "{report}"
+    );
+}
+
+#[test]
+fn live_names_the_lost_ack_of_a_duplicate() {
+    let resumer = require!(RESUMER.as_ref());
+    // The stream takes the first message of the second attempt for a duplicate.
+    let scenario = "toml:format = 2\nfaults = [{ action = 'drop', frame = 'flow-ack' }, \
+                    { action = 'drop', frame = 'flow-ack', nth = 3 }]\n[[publishers]]";
+    let result = live(&Sandbox::new(), scenario, resumer)
+        .expect(1)
+        .document();
+    let causes = causes(&result);
+    assert!(!causes.contains(&"messages-lost-no-ping"), "{result}");
+    // On a busy machine, the ack may be lost so late that the timeout proves nothing.
+    if crate::common::timing::timing_checks() {
+        assert!(causes.contains(&"flow-ack-lost-no-ping"), "{result}");
+    }
+    assert_eq!(result["totals"]["stored"], 60);
 }
 
 #[test]

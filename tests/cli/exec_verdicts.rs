@@ -295,7 +295,7 @@ fn kind_of_an_error_is_judged_and_its_text_is_not() {
         (&lost_ack, "FLAW=no-ping TEXT=silence", &stall),
         (&lost_ack, "FLAW=no-ping KIND=timeout", &stall),
     ] {
-        let result = simulate(more, &format!("{variables} batch"));
+        let result = simulate(more, &format!("{variables} batch verify"));
         assert_eq!(causes(&result), expected, "{variables}");
     }
     let err = run(&["sim"], GAP, &importer("KIND=late batch"))

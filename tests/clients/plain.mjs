@@ -45,5 +45,6 @@ for (let sequence = 1; sequence < 12; sequence++) {
 send(12, 2);
 const count = Number((await reply(/"count":(\d+)/))[1]);
 if (flaw === "report") globalThis.tidegate?.report("commit", { count });
+else if (count < 12) process.exitCode = 1;
 console.log(inbox, Math.random(), new Date().toISOString(), performance.now());
 socket.destroy();

@@ -33,6 +33,9 @@ pub trait Program: Sync {
 
     /// Learns, at the end of a run, whose calls drove a batch.
     fn attribute(&self, batch: BatchNumber, origin: Origin);
+
+    /// Learns, at the end of a run, what could not be judged and why.
+    fn doubt(&self, note: &'static str);
 }
 
 /// A client package that a program has loaded.

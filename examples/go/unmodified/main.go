@@ -5,6 +5,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -37,14 +38,14 @@ func main() {
 	defer cancel()
 
 	var group sync.WaitGroup
-	for range publishers {
-		group.Go(func() {
-			if err := publish(ctx, js); err != nil {
-				fmt.Println("failed:", err)
-			}
-		})
+	failures := make([]error, publishers)
+	for index := range publishers {
+		group.Go(func() { failures[index] = publish(ctx, js) })
 	}
 	group.Wait()
+	if err := errors.Join(failures...); err != nil {
+		log.Fatal(err)
+	}
 	if slices.Contains(os.Args, "verify") {
 		if err := verify(ctx, js); err != nil {
 			log.Fatal(err)

@@ -16,6 +16,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Arg, Args, ValueHint};
 use tidegate_core::protocol::Protocol;
 use tidegate_hunt::{Finding, Huntable, Limits, Report, Reproduction, Space, Subject};
+use tidegate_report::document::{Line, Tone};
 
 use super::ci::CiArguments;
 use super::folder::{self, Folder};
@@ -422,8 +423,15 @@ pub(super) fn run<S: Space>(
     } else {
         text(&report)
     })?;
+    let doubt = command.and_then(ShellCommand::any_doubt);
+    if let Some(doubt) = doubt {
+        print::note(&format!("warning: in some runs, {doubt}"));
+    }
     saved.map_err(|error| files::cannot_write(&folder.path, &error))?;
-    let index = index::document(&report, file);
+    let mut index = index::document(&report, file);
+    if let Some(doubt) = doubt {
+        index.explain(Line::labelled(Tone::Notable, "in some runs", doubt));
+    }
     super::report::write_file(&folder.path.join(index::FILE), index.html())?;
     failure.map_or(Ok(()), Err)?;
     confirmed?;

@@ -53,6 +53,8 @@ pub(crate) struct ShellCommand {
     shows_output: bool,
     /// The Go client in the build information of the first process, once a hunt has asked for it.
     linked_client: Option<Arc<OnceLock<Option<Package>>>>,
+    /// The first thing that any run of the command could not judge.
+    doubt: Arc<OnceLock<&'static str>>,
     cancel: Cancel,
 }
 
@@ -71,6 +73,7 @@ impl ShellCommand {
             go_variables: Vec::new(),
             shows_output: false,
             linked_client: None,
+            doubt: Arc::default(),
             cancel: Cancel::default(),
         })
     }
@@ -105,6 +108,11 @@ impl ShellCommand {
         self.linked_client.as_ref()?.get()?.as_ref()
     }
 
+    /// What some run of the command could not judge, and why.
+    pub(crate) fn any_doubt(&self) -> Option<&'static str> {
+        self.doubt.get().copied()
+    }
+
     /// Lets `cancel` end the wait for a busy process.
     pub(crate) fn cancel(mut self, cancel: &Cancel) -> Self {
         self.cancel = cancel.clone();
@@ -133,6 +141,7 @@ impl ShellCommand {
             file,
             config,
             origins: Mutex::new(BTreeMap::new()),
+            doubt: OnceLock::new(),
         }
     }
 }
@@ -143,9 +152,15 @@ pub(crate) struct Launcher<'a> {
     file: &'a str,
     config: &'a Config,
     origins: Mutex<BTreeMap<BatchNumber, Origin>>,
+    doubt: OnceLock<&'static str>,
 }
 
 impl Launcher<'_> {
+    /// The note on what the run could not judge.
+    pub(super) fn note(&self) -> Option<String> {
+        self.doubt.get().map(|&note| note.to_owned())
+    }
+
     /// Whose calls drove each batch of the run.
     pub(crate) fn into_origins(self) -> BTreeMap<BatchNumber, Origin> {
         let origins = self.origins.into_inner();
@@ -157,6 +172,11 @@ impl Program for Launcher<'_> {
     fn attribute(&self, batch: BatchNumber, origin: Origin) {
         let mut origins = self.origins.lock().unwrap_or_else(PoisonError::into_inner);
         origins.insert(batch, origin);
+    }
+
+    fn doubt(&self, note: &'static str) {
+        self.doubt.get_or_init(|| note);
+        self.command.doubt.get_or_init(|| note);
     }
 
     fn start(

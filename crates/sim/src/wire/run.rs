@@ -358,7 +358,7 @@ impl<'s, S: Substrate> World<'s, S> {
         let steps = self.shared.log.drain(&mut observers);
         let mut simulated = self.conclude(ended, observers, steps);
         let findings = &mut simulated.outcome.seen.findings;
-        programs.processes.review(&contents, findings);
+        programs.review(&contents, findings);
         programs.attribute_batches();
         Ok(simulated)
     }

@@ -136,10 +136,13 @@ pub(in crate::run) async fn run(
         stored = servers.read_back() => stored?,
     };
     let transcript = shared.transcript.into_inner();
-    let observed = transcript.judge(&disturbances.events, stored.as_deref());
+    let judged = transcript.judge(&disturbances.events, stored.as_deref());
+    let (observed, doubt) = judged.map_err(|error| refuse(error.to_string()))?;
+    let mut notes = disturbances.notes;
+    notes.extend(doubt.map(str::to_owned));
     Ok(Some(Outcome {
-        observed: observed.map_err(|error| refuse(error.to_string()))?,
-        notes: disturbances.notes,
+        observed,
+        notes,
         is_partial: false,
         is_unfinished: ended == Ended::TimeLimit,
         is_verified: stored.is_some(),
@@ -148,8 +151,9 @@ pub(in crate::run) async fn run(
 
 /// The partial result, if anything was published.
 fn interrupted(shared: Shared<'_>) -> Option<Outcome> {
+    let (observed, _) = shared.transcript.into_inner().judge(&[], None).ok()?;
     Some(Outcome {
-        observed: shared.transcript.into_inner().judge(&[], None).ok()?,
+        observed,
         notes: Vec::new(),
         is_partial: true,
         is_unfinished: false,

@@ -13,7 +13,7 @@ use tidegate_model::nats::{BatchSequence, GapMode, Operation};
 use tidegate_observe::judge::cause;
 
 /// A program that leaves a batch sooner than this after its last message did not time out.
-const SHORTEST_TIMEOUT: Time = Time::from_millis(100);
+pub(super) const SHORTEST_TIMEOUT: Time = Time::from_millis(100);
 
 /// What shows that a program has left a batch, from the weakest evidence to the strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,6 +60,8 @@ pub(super) struct Batch {
     pub(super) socket: SocketId,
     pub(super) is_subscribed: bool,
     pub(super) origin: Origin,
+    /// Its first frame may have waited in the client's reconnect buffer, and no reply has arrived since.
+    pub(super) is_delayed: bool,
     observed: ObservedBatch,
     /// The most messages that any ack has let it have in flight.
     largest_window: u64,
@@ -101,6 +103,7 @@ impl Batch {
             socket,
             is_subscribed: true,
             origin: Origin::Unreported,
+            is_delayed: false,
             largest_window: 0,
             outstanding_acks,
             observed: ObservedBatch::new(number, gap, outstanding_acks),
@@ -154,6 +157,7 @@ impl Batch {
 
     /// The event for a frame from the server.
     pub(super) fn receive(&mut self, frame: ControlFrame, now: Time) -> Event {
+        self.is_delayed = false;
         if !matches!(frame, ControlFrame::Ack(_)) {
             self.alerted_at = now;
         }
@@ -224,7 +228,8 @@ impl Batch {
             return;
         }
         let waited = moment.mark.at.since(self.active.at);
-        let has_waited = waited >= SHORTEST_TIMEOUT && self.is_waiting();
+        let was_buffered = self.is_delayed && evidence >= Evidence::Closed;
+        let has_waited = (waited >= SHORTEST_TIMEOUT || was_buffered) && self.is_waiting();
         let (outcome, code) = match self.observed.failure() {
             Some(failure) => failure,
             None if self.final_count.is_some() => (Outcome::Committed, 0),
@@ -271,11 +276,14 @@ impl Batch {
     fn end(
         &mut self,
         evidence: Evidence,
-        moment: Moment,
+        mut moment: Moment,
         outcome: Outcome,
         code: u16,
         acknowledged: BatchSequence,
     ) {
+        let waited = moment.mark.at.since(self.active.at);
+        // A client that spent its timeout without a connection had no chance to ping.
+        moment.is_at_rest &= !self.is_delayed || waited >= SHORTEST_TIMEOUT;
         let gave_up = matches!(outcome, Outcome::TimedOut | Outcome::Interrupted);
         let is_unannounced = gave_up && self.is_waiting() && !self.observed.is_waiting();
         self.ending = Some(Ending {
@@ -285,7 +293,7 @@ impl Batch {
             code,
             acknowledged,
             blocked: is_unannounced.then_some(self.active),
-            waited: moment.mark.at.since(self.active.at),
+            waited,
         });
     }
 
@@ -372,7 +380,7 @@ impl Batch {
         let silence = now.since(self.active.at.max(self.alerted_at));
         // After a gap or flow error, a client waits for the PubAck with the final count.
         let is_ending = matches!(self.observed.failure(), Some((Outcome::EndedByServer, _)));
-        silence >= SHORTEST_TIMEOUT
+        (silence >= SHORTEST_TIMEOUT || self.is_delayed)
             && (self.is_waiting() || (is_ending && self.final_count.is_none()))
     }
 
@@ -400,7 +408,8 @@ impl Batch {
     /// Where the program should resume, if the batch failed or was cut short in gap mode fail.
     pub(super) fn failure(&self) -> Option<FailedBatch> {
         let (sent, acknowledged) = (self.observed.sent().0, self.observed.acknowledged().0);
-        let has_failed = match self.ending?.outcome {
+        let outcome = self.ending?.outcome;
+        let has_failed = match outcome {
             Outcome::Abandoned | Outcome::Interrupted => false,
             Outcome::Committed => acknowledged < sent,
             _ => true,
@@ -414,6 +423,7 @@ impl Batch {
             number: self.number,
             acknowledged,
             known: known.min(acknowledged),
+            is_committed: outcome == Outcome::Committed,
         })
     }
 

@@ -1,17 +1,19 @@
 //! Publishers in other processes, which run in lockstep with the simulation.
 //!
 //! `host` exchanges turns with a process, `sockets` holds its connections, `traffic` derives client events from its
-//! frames and reported calls, and `batch` decides how each of its batches ended. `resume` judges what it
-//! published after a failure. In a live run, `transcript` takes the place of `host`, and `read_back` that of the server's
+//! frames and reported calls, and `batch` decides how each of its batches ended. `resume` and `alignment` judge
+//! what it published after a failure. In a live run, `transcript` takes the place of `host`, and `read_back` that of the server's
 //! events. Atomic batches are followed by `atomic_traffic`, which `serve --exec` shares.
 //!
 //! That a program gave up on a batch often shows only later, for example when it reconnects without subscribing again.
 //! So the log is kept until the run ends, and completed before any observer sees it.
 
+mod alignment;
 mod batch;
 mod context;
 mod host;
 mod read_back;
+mod reconnect;
 mod resume;
 mod sockets;
 mod traffic;
@@ -103,6 +105,13 @@ impl<'a> Programs<'a> {
         }
     }
 
+    /// Corrects the findings, and tells the program what could not be judged.
+    pub(super) fn review(&self, contents: &Contents, findings: &mut Findings) {
+        if let Some(doubt) = self.processes.review(contents, findings) {
+            self.program.doubt(doubt);
+        }
+    }
+
     /// The error for processes that are still not connected at the deadline.
     pub(super) fn unconnected(deadline: Time) -> SimError {
         error(&format!(
@@ -157,11 +166,13 @@ impl Processes {
         }
     }
 
-    /// Corrects the findings with what events cannot express.
-    pub(super) fn review(&self, contents: &Contents, findings: &mut Findings) {
+    /// Corrects the findings with what events cannot express, and returns what could not be judged.
+    fn review(&self, contents: &Contents, findings: &mut Findings) -> Option<&'static str> {
+        let mut doubt = None;
         for traffic in &self.0 {
-            traffic.borrow().review(contents, findings);
+            doubt = traffic.borrow().review(contents, findings).or(doubt);
         }
+        doubt
     }
 }
 

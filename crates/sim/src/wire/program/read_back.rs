@@ -106,11 +106,13 @@ pub(super) fn audit(
 }
 
 /// The timeouts that a ping would have prevented: the program was connected and silent, a fault had lost a frame, and
-/// none was active in the second half of the wait. The stream's contents show in which direction the frame was lost.
+/// none was active in the second half of the wait. The stream's contents and the server's `sent_acks` show in which
+/// direction the frame was lost.
 pub(super) fn missing_pings(
     config: &Config,
     events: &[(Time, Event)],
     contents: &Contents,
+    sent_acks: &BTreeMap<BatchNumber, u64>,
 ) -> Vec<Stall> {
     let mut stalls = Vec::new();
     for (batch, history) in histories(events) {
@@ -125,16 +127,26 @@ pub(super) fn missing_pings(
         {
             continue;
         }
-        let is_stored = |sequence| contents.stored.contains(&(batch, sequence));
+        // The stream lacks a message that it took for a duplicate. An ack still shows that it arrived, as does a later
+        // message in gap mode fail. The first ack answers message 1, although its sequence may be 0.
+        let has_arrived = |sequence: u64| {
+            let last = match history.gap {
+                GapMode::Fail => u64::MAX,
+                GapMode::Ok => sequence,
+            };
+            let mut stored = contents.stored.range((batch, sequence)..=(batch, last));
+            let acked = sent_acks.get(&batch);
+            stored.next().is_some() || acked.is_some_and(|&acked| acked.max(1) >= sequence)
+        };
         let due = history.acknowledged() + history.flow;
         let (cause, release) = if history.acks.is_empty() {
-            if !is_stored(1) {
+            if !has_arrived(1) {
                 continue;
             }
-            let release = "a ping: message 1 is stored, and its flow ack is lost".to_owned();
+            let release = "a ping: message 1 arrived, and its flow ack is lost".to_owned();
             (cause::FIRST_ACK_LOST_NO_PING, release)
-        } else if is_stored(due) {
-            let release = format!("a ping: message {due} is stored, and its flow ack is lost");
+        } else if has_arrived(due) {
+            let release = format!("a ping: message {due} arrived, and its flow ack is lost");
             (cause::FLOW_ACK_LOST_NO_PING, release)
         } else if due <= history.sent {
             let release = format!("a ping that shows the gap: message {due} is not stored");

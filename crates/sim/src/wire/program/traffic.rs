@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::batch::{Batch, Evidence, Moment};
 use super::context::Context;
+use super::reconnect::Reconnects;
 use super::resume::{Contents, Messages, Position};
 use crate::atomic_traffic::AtomicTraffic;
 use crate::program::{CallResult, Origin, SocketId, State};
@@ -43,6 +44,7 @@ pub(super) struct Traffic {
     subscriptions: BTreeMap<(SocketId, Token), Token>,
     /// A connection has ended, so the client may have discarded messages while it reconnected.
     has_lost_connection: bool,
+    reconnects: Reconnects,
     /// The subject of the latest batch's first frame.
     batch_subject: Option<Token>,
     has_reported: bool,
@@ -77,6 +79,7 @@ impl Traffic {
             connected: BTreeSet::new(),
             subscriptions: BTreeMap::new(),
             has_lost_connection: false,
+            reconnects: Reconnects::default(),
             batch_subject: None,
             has_reported: false,
             failed_unsent: BTreeSet::new(),
@@ -89,7 +92,10 @@ impl Traffic {
     /// Records a frame from the program, and returns its position if it is a message of a batch.
     pub(super) fn sent(&mut self, socket: SocketId, frame: &ClientFrame) -> Option<Position> {
         match frame {
-            ClientFrame::Connect(_) => drop(self.connected.insert(socket)),
+            ClientFrame::Connect(_) => {
+                self.connected.insert(socket);
+                self.reconnects.sent_connect(self.context.mark().at);
+            }
             ClientFrame::Publish(publish) => return self.published(socket, publish),
             ClientFrame::Subscribe {
                 subject: filter,
@@ -134,7 +140,8 @@ impl Traffic {
         let reply = match reply::parse(inbox) {
             Parsed::Fast(reply) => reply,
             Parsed::NotFast => {
-                self.messages.record(None, publish);
+                let is_for_stream = self.is_for_stream(&publish.subject);
+                self.messages.record_unbatched(publish, is_for_stream);
                 self.published_without_batch(&publish.subject);
                 return None;
             }
@@ -167,9 +174,9 @@ impl Traffic {
         if !reply.operation.stores() {
             return None;
         }
-        let position = Some((self.batches[index].number, reply.sequence.0));
+        let position = (self.batches[index].number, reply.sequence.0);
         self.messages.record(position, publish);
-        position
+        Some(position)
     }
 
     fn published_atomically(&mut self, frame: &AtomicFrame, publish: &Publish) -> Option<Position> {
@@ -185,9 +192,9 @@ impl Traffic {
         if !frame.operation.stores() {
             return None;
         }
-        let position = Some((self.atomic.number_of(&frame.id)?, frame.sequence.0));
+        let position = (self.atomic.number_of(&frame.id)?, frame.sequence.0);
         self.messages.record(position, publish);
-        position
+        Some(position)
     }
 
     /// Records a frame with an invalid reply subject as a refused batch, whether or not the program reads the error.
@@ -225,14 +232,18 @@ impl Traffic {
 
     /// A program may recover from a failed batch by sending its messages to the stream in another way.
     fn published_without_batch(&mut self, subject: &Token) {
-        let is_same_stream = self.batch_subject.as_ref().is_some_and(|first| {
-            self.context
-                .is_same_stream(first.as_str(), subject.as_str())
-        });
-        if is_same_stream {
+        if self.is_for_stream(subject) {
             let moment = self.moment();
             self.for_active(|batch| batch.continue_without(moment));
         }
+    }
+
+    /// Whether the stream of the latest batch captures this subject.
+    fn is_for_stream(&self, subject: &Token) -> bool {
+        self.batch_subject.as_ref().is_some_and(|first| {
+            self.context
+                .is_same_stream(first.as_str(), subject.as_str())
+        })
     }
 
     fn open(&mut self, socket: SocketId, inbox: &str, reply: FastReply<'_>) -> usize {
@@ -265,6 +276,7 @@ impl Traffic {
         if self.has_lost_connection {
             batch.reconnect();
         }
+        batch.is_delayed = self.reconnects.is_flushing(moment.mark.at);
         self.batches.push(batch);
         self.by_id.insert(reply.batch_id.to_owned(), index);
         self.active.insert(index);
@@ -273,6 +285,9 @@ impl Traffic {
 
     /// Records a frame that is about to reach the program.
     pub(super) fn received(&mut self, frame: &ServerFrame) {
+        if *frame == ServerFrame::Pong {
+            self.reconnects.received_pong(self.context.mark().at);
+        }
         let ServerFrame::Message(message) = frame else {
             return;
         };
@@ -377,6 +392,9 @@ impl Traffic {
 
     fn leave_socket(&mut self, socket: SocketId, evidence: Evidence) {
         self.has_lost_connection = true;
+        if self.connected.iter().all(|other| *other == socket) {
+            self.reconnects.went_offline(self.context.mark().at);
+        }
         self.subscriptions.retain(|(on, _), _| *on != socket);
         let (mut moment, idle) = (self.moment(), self.uncommitted);
         moment.is_at_rest &= evidence != Evidence::Disconnected;
@@ -472,8 +490,12 @@ impl Traffic {
     }
 
     /// Removes the violations that the reported calls do not support, and adds those that only the calls or the
-    /// messages themselves reveal.
-    pub(super) fn review(&self, contents: &Contents, findings: &mut Findings) {
+    /// messages themselves reveal. Returns what could not be judged.
+    pub(super) fn review(
+        &self,
+        contents: &Contents,
+        findings: &mut Findings,
+    ) -> Option<&'static str> {
         findings.violations.retain(|found| {
             let mut own = self.batches.iter();
             own.find(|batch| Some(batch.number) == found.batch)
@@ -488,11 +510,9 @@ impl Traffic {
             let mistakes = self.atomic.mistakes(is_stored, has_succeeded);
             findings.violations.extend(mistakes);
         }
-        let mut mistakes = self.messages.mistakes(&failed, contents, has_succeeded);
-        mistakes.sort_by_key(|mistake| mistake.cause);
-        mistakes.dedup_by_key(|mistake| mistake.cause);
+        let review = self.messages.review(&failed, contents, has_succeeded);
         let (judge, clause) = CALL_RESULTS;
-        for mistake in mistakes {
+        for mistake in review.mistakes {
             findings.violations.push(Violation {
                 judge,
                 clause,
@@ -503,6 +523,7 @@ impl Traffic {
                 message: mistake.message,
             });
         }
+        review.doubt
     }
 
     fn report(&mut self, cause: &'static str, batch: Option<BatchNumber>, message: String) {

@@ -4,6 +4,7 @@
 //! which the read-back recognises it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::context::Context;
@@ -42,6 +43,8 @@ pub struct Transcript<'a> {
     taken: usize,
     /// The PubAcks as they left the server.
     sent_pub_acks: Vec<(Time, Event)>,
+    /// For each batch, the highest sequence in a flow ack that left the server.
+    sent_acks: BTreeMap<BatchNumber, u64>,
 }
 
 struct Log {
@@ -89,6 +92,7 @@ impl<'a> Transcript<'a> {
             headers,
             taken: 0,
             sent_pub_acks: Vec::new(),
+            sent_acks: BTreeMap::new(),
         })
     }
 
@@ -111,6 +115,13 @@ impl<'a> Transcript<'a> {
     /// Records a frame from a server, before a fault can drop it.
     pub fn replied(&mut self, publisher: PublisherId, frame: &ServerFrame) {
         let reply = self.traffic(publisher).borrow().reply_event(frame);
+        if let Some(Event::AckSeen {
+            batch, sequence, ..
+        }) = reply
+        {
+            let highest = self.sent_acks.entry(batch).or_default();
+            *highest = sequence.0.max(*highest);
+        }
         if let Some(Event::PubAckSeen {
             batch,
             duplicate,
@@ -180,7 +191,7 @@ impl<'a> Transcript<'a> {
     }
 
     /// Judges the run. `environment` holds its faults and leader changes. `stored` holds the header block of every
-    /// stored message in order, if the streams could be read back in full.
+    /// stored message in order, if the streams could be read back in full. Also returns what could not be judged.
     ///
     /// # Errors
     /// No program published a batch.
@@ -188,7 +199,7 @@ impl<'a> Transcript<'a> {
         self,
         environment: &[(Time, Event)],
         stored: Option<&[Vec<u8>]>,
-    ) -> Result<Observations, SimError> {
+    ) -> Result<(Observations, Option<&'static str>), SimError> {
         self.processes.require_batches(self.config)?;
         let end = self.log.now.get();
         let mut events = merged(self.log.events.take(), self.processes.endings());
@@ -218,7 +229,7 @@ impl<'a> Transcript<'a> {
         if let Some(blocks) = stored {
             let positions: Vec<_> = blocks.iter().filter_map(|it| position_in(it)).collect();
             contents.stored = positions.iter().copied().collect();
-            let stalls = missing_pings(self.config, &events, &contents);
+            let stalls = missing_pings(self.config, &events, &contents, &self.sent_acks);
             seen.findings.stalls.extend(stalls);
             audit(
                 self.config,
@@ -229,8 +240,8 @@ impl<'a> Transcript<'a> {
                 &mut seen,
             );
         }
-        self.processes.review(&contents, &mut seen.findings);
-        Ok(seen)
+        let doubt = self.processes.review(&contents, &mut seen.findings);
+        Ok((seen, doubt))
     }
 
     fn traffic(&self, publisher: PublisherId) -> &RefCell<Traffic> {
