@@ -365,7 +365,8 @@ impl Publishes {
                 self.judge(key, &pending, end, incidents);
             } else if pending.is_delivered {
                 // The subscriber may be a service that owes the reply, or only listen to a publish that no stream took.
-                let has_waited = self.left(key).is_some() || end.since(pending.mark) > PROGRESS;
+                let is_recent = pending.mark.at.is_some() && end.since(pending.mark) <= PROGRESS;
+                let has_waited = self.left(key).is_some() || !is_recent;
                 if has_waited && !self.services.contains(&pending.subject) {
                     self.summary.unidentified += 1;
                 }
