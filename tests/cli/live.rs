@@ -101,8 +101,9 @@ fn fault_free_scenarios_meet_expectations() {
         .filter(|path| path.ends_with(".toml"))
         .filter(|path| {
             let text = std::fs::read_to_string(path).unwrap();
-            // Skip scenarios that need faults, long pauses, a cluster or another version.
+            // Skip scenarios that need faults, long pauses, a cluster, another version or a slow disk.
             ![
+                "[only.sim.disk]",
                 "[[faults]]",
                 "defects = ",
                 "pauses = ",
