@@ -179,8 +179,10 @@ fn capacity_names_server_errors() {
 #[test]
 fn capacity_names_simulated_errors() {
     let full = "--set stream.max_messages=500 --set stream.discard=new";
+    // With headers, only the runs can show whether the load fits.
+    let headers = "--set headers=[{from=1,to=1,name='Origin',value='test'}]";
     let done = run(&format!(
-        "capacity --flow 5 --rtt 2ms --duration 1s {full} --strict"
+        "capacity --flow 5 --rtt 2ms --duration 1s {full} {headers} --strict"
     ))
     .expect(1);
     assert!(done.out.contains("error 10077"), "{}", done.out);

@@ -217,6 +217,88 @@ fn capacity_names_slow_consumers() {
     }
 }
 
+#[test]
+fn capacity_names_slow_consumers_if_no_rate_holds() {
+    let command = "capacity --publishers 4 --rtt 2ms --nodes 1 --consumers 1 --duration 2s --slo p99<100ms \
+                   --set consumers.0.processing_time=500us";
+    assert_eq!(json(&Sandbox::new(), command, 1)["limited_by"], "consumers");
+}
+
+#[test]
+fn capacity_names_the_window_that_a_slow_link_fills() {
+    let command = r#"capacity --publishers 2 --rtt 4ms --client async --slo p99<300ms --duration 5s
+                     --set faults=[{action="slow",delay="50ms",from="2s",until="4s"}]"#;
+    assert_eq!(json(&Sandbox::new(), command, 0)["limited_by"], "window");
+}
+
+#[test]
+fn capacity_names_the_group_that_runs_out_of_window() {
+    let text = "network.latency = '5ms'\n\
+                [[publishers]]\nname = 'bulk'\narrival = 'poisson'\nrate_per_second = 2000\nstop = '3s'\nflow = 500\n\
+                [[publishers]]\nname = 'orders'\nclient = 'sync'\narrival = 'poisson'\nrate_per_second = 40\nstop = '3s'";
+    let sandbox = Sandbox::with(&[("s.toml", text)]);
+    let out = run(&sandbox, "capacity s.toml").expect(0).out;
+    assert!(out.contains("\"orders\" runs out of window first"), "{out}");
+    assert!(!out.contains("outstanding acks"), "{out}");
+}
+
+#[test]
+fn capacity_blames_no_server_for_short_batches() {
+    let load =
+        "capacity --publishers 2 --rtt 10ms --rate 100 --nodes 1 --cores 64 --set batches=100";
+    for (messages, limit) in [(50, "window"), (2, "round trip")] {
+        let command = format!("{load} --set messages={messages}");
+        let out = run(&Sandbox::new(), &command).out;
+        assert!(out.contains(&format!("Limited by the {limit}:")), "{out}");
+        assert!(out.contains("use longer batches"), "{out}");
+    }
+}
+
+#[test]
+fn a_load_that_fits_its_stream_is_carried() {
+    let stream = "stream = { discard = 'new', max_messages = 4000 }";
+    // Both have 2,000 messages. The runs of the second last longer than the load.
+    for (length, limit) in [("stop = '5s'", "stream"), ("messages = 1000", "window")] {
+        let sandbox = scenario(stream, &[&format!("rate_per_second = 200\n{length}")]);
+        let found = json(&sandbox, "capacity s.toml --strict", 0);
+        assert_eq!(found["limited_by"], limit);
+        assert!(number(&found["max_rate_per_second"]) > 750.0, "{found}");
+        run(&sandbox, "tune s.toml").expect(0);
+    }
+}
+
+#[test]
+fn tune_explains_a_stream_that_its_runs_fill() {
+    let command = "tune --publishers 2 --rtt 4ms --rate 2k --duration 5s --set discard=new --set max_messages=8000";
+    let out = run(&Sandbox::new(), command).expect(1).out;
+    assert!(out.contains("The stream has room for 1.6k msg/s"), "{out}");
+}
+
+#[test]
+fn random_bursts_overload_only_by_their_rate() {
+    // The windows carry 265 msg/s.
+    let load = "--publishers 2 --rtt 60ms --set arrival=poisson --set burst=30 --client async --in-flight 8";
+    let passes = |rate: u32| {
+        let command = format!("sim {load} --rate {rate} --duration 19s --seeds 1..60 --json");
+        let result = run(&Sandbox::new(), &command).document();
+        let runs = result["runs"].as_array().unwrap().iter();
+        runs.filter(|run| run["expected"] == true).count()
+    };
+    assert_eq!([75, 150].map(passes), [60, 60]);
+    assert!(passes(330) <= 3);
+    let found = json(&Sandbox::new(), &format!("capacity {load} --rate 40"), 0);
+    let rate = number(&found["max_rate_per_second"]);
+    assert!((185.0..265.0).contains(&rate), "{rate}");
+}
+
+#[test]
+fn a_varied_rate_wins_over_an_override() {
+    let command = "sweep --duration 1s --set publishers.0.rate_per_second=500 --rate 2k --vary rate=4k --repeats 1";
+    let point = &json(&Sandbox::new(), command, 0)["points"][0];
+    let rate = number(&point["throughput_per_second"]["mean"]);
+    assert!((3_900.0..4_100.0).contains(&rate), "{rate}");
+}
+
 /// Asserts that the `sim` command of a capacity gives the runs that confirmed it.
 #[track_caller]
 fn assert_confirming_runs_repeat(sandbox: &Sandbox, found: &Value) {

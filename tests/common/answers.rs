@@ -208,7 +208,7 @@ impl Workload {
         let mut long_run_above = outcomes(binary, at(rate / 0.9, 10 * length), LONG_SEED);
         Some(CapacityCheck {
             rate,
-            limited_by: found["limited_by"].as_str()?.to_owned(),
+            limited_by: found["limited_by"].as_str().unwrap_or("nothing").to_owned(),
             passes: outcomes(binary, at(rate, length), FRESH_SEEDS)
                 .filter(|passed| *passed)
                 .count(),

@@ -1,7 +1,7 @@
 //! Bounds the messages of a simulated run, so that a study of a large cluster costs no more than one of a small one.
 
 use tidegate_core::machine::Time;
-use tidegate_scenario::{Discard, Spec};
+use tidegate_scenario::Spec;
 
 use crate::{Evaluator, Sample, StudyError, workload};
 
@@ -11,7 +11,7 @@ const MAX_MESSAGES: f64 = 600_000.0;
 const MAX_CLUSTER_MESSAGES: f64 = 200_000.0;
 /// With fewer random arrivals, a few clusters of them decide the p99. It then scatters so much between seeds that only
 /// a rate far below the limit is confirmed.
-const FEW_MESSAGES: f64 = 5_000.0;
+const FEW_ARRIVALS: f64 = 5_000.0;
 /// A run with so few is lengthened to this many messages, or to this many bytes, which take about as long to simulate.
 const PERCENTILE_MESSAGES: f64 = 30_000.0;
 const PERCENTILE_BYTES: f64 = 32e6;
@@ -88,20 +88,18 @@ impl RunLength {
         workload::timed(scenario, self.rate.map(|_| self.longest()))
     }
 
-    /// Like [`Self::timed`], for runs near the limit. A simulation with too few messages for its SLO lasts longer, up to
+    /// Like [`Self::timed`], for runs near the limit. A simulation with too few random arrivals lasts longer, up to
     /// its own `stop`.
     pub(crate) fn near_limit(self, scenario: &Spec) -> Spec {
         let timed = self.timed(scenario);
-        // Longer runs would fill such a stream sooner, and so make the answer depend on their length.
-        let may_lengthen = workload::has_random_latency(scenario)
-            && scenario.config.stream.discard != Discard::New
+        let may_lengthen = workload::depends_on_chance(scenario)
             && workload::is_steady(scenario)
             && !workload::has_given_length(scenario);
         let Some(rate) = self.rate.filter(|_| may_lengthen) else {
             return timed;
         };
         let seconds = workload::length(&timed.config).map_or(0.0, Time::as_secs_f64);
-        if rate * seconds >= FEW_MESSAGES {
+        if rate * seconds / workload::random_burst(&scenario.config) >= FEW_ARRIVALS {
             return timed;
         }
         let payloads = scenario

@@ -128,6 +128,13 @@ pub(super) struct WorkloadArguments {
     zone_rtt: Option<String>,
 }
 
+fn sets_only_a_rate(text: &str) -> bool {
+    text.parse::<Override>().is_ok_and(|change| {
+        let rate = change.value_of("publishers.*.rate_per_second");
+        rate.is_some() && change.value_of("publishers.*").is_none()
+    })
+}
+
 impl WorkloadArguments {
     /// These flags with the changes of a study.
     pub(super) fn changed(&self, changes: &FlagChanges) -> Self {
@@ -142,6 +149,10 @@ impl WorkloadArguments {
             if value.is_some() {
                 flag.clone_from(value);
             }
+        }
+        if changes.rate.is_some() {
+            // `--set` wins over the command's own flags, but not over the rate that a study chooses.
+            changed.set.retain(|text| !sets_only_a_rate(text));
         }
         changed.set.extend_from_slice(&changes.set);
         changed.parsed_set = OnceLock::new();

@@ -5,7 +5,9 @@ mod charts;
 mod degraded;
 pub(crate) mod nodes;
 mod range;
+mod relief;
 mod report;
+mod resource;
 mod search;
 mod usl;
 
@@ -18,9 +20,10 @@ use tidegate_core::machine::Time;
 use tidegate_observe::measure::NodeUsage;
 use tidegate_scenario::{ClientKind, Slo, Spec};
 
-use self::bottleneck::{Bottleneck, Resource};
+use self::bottleneck::Bottleneck;
 use self::degraded::Degraded;
 use self::range::{Range, Subject};
+use self::resource::Resource;
 use self::search::Probe;
 use self::usl::Usl;
 use crate::confirmation::LONG_RUN;
@@ -141,8 +144,8 @@ impl Capacity {
         self.findings.range.need_met
     }
 
-    /// The limiting resource, as in the JSON: `window`, `server`, `disk`, `network`, `generator`, `consumers` or
-    /// `stream`.
+    /// The limiting resource, as in the JSON: `window`, `server`, `disk`, `network`, `generator`, `consumers`,
+    /// `stream` or `round-trip`.
     pub fn limited_by(&self) -> Option<&'static str> {
         self.findings
             .range
@@ -276,11 +279,8 @@ fn survey(
         } else {
             bottleneck::by_experiment(evaluator, timed, run_length)?
         };
-        if !evaluator.is_live()
-            && timed.config.simulates_consumers()
-            && let Some(rate) = range.lowest_failing_rate()
-        {
-            range.bottleneck.test_consumers(evaluator, timed, rate)?;
+        if !evaluator.is_live() {
+            relief::verify(evaluator, timed, range)?;
         }
         if let Some(top) = &range.top {
             range.bottleneck.locate(subject.baseline, top);

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tidegate_observe::measure::NodeUsage;
 
-use super::bottleneck::Resource;
+use super::resource::Resource;
 use crate::Sample;
 
 /// A resource of one node.

@@ -48,7 +48,7 @@ const MIN_RATE_SCREENING_SEEDS: usize = 3;
 /// The same on real servers, and with a server down, where the healthy rate has been screened already.
 const FEW_SCREENING_SEEDS: usize = 2;
 /// Four seeds understate the scatter of the p99 in runs with fewer random arrivals than this.
-const ERRATIC_MESSAGES: f64 = 10_000.0;
+const ERRATIC_ARRIVALS: f64 = 10_000.0;
 /// About how many runs confirm both ends of a range.
 pub(super) const EXPECTED_CHECKS: usize = 16;
 /// A live run of this length needs no longer one.
@@ -104,7 +104,7 @@ pub(super) struct Subject<'a> {
     pub(super) baseline: &'a Sample,
     /// The servers to stop, one per run and the worst first, and the rate that holds with all of them up.
     pub(super) degraded: Option<(&'a [Outage], f64)>,
-    /// The load as written, if the runs are too short to fill its stream.
+    /// The load as written, if it can fill its stream.
     pub(super) full_load: Option<&'a FullLoad>,
     pub(super) is_live: bool,
 }
@@ -267,10 +267,11 @@ impl Range {
         let is_long = subject.is_live && workload::length(config) >= Some(LONG_LIVE_RUN);
         let has_few_seeds = subject.is_live || subject.degraded.is_some();
         let seconds = workload::length(config).map_or(0.0, Time::as_secs_f64);
-        let has_few_messages =
-            workload::has_random_latency(subject.scenario) && found * seconds < ERRATIC_MESSAGES;
+        let arrivals = found * seconds / workload::random_burst(config);
+        let has_few_arrivals =
+            workload::depends_on_chance(subject.scenario) && arrivals < ERRATIC_ARRIVALS;
         let downwards = LimitSearch {
-            is_erratic: has_few_messages || workload::has_disruptions(config),
+            is_erratic: has_few_arrivals || workload::has_disruptions(config),
             bound: round_down(too_low.unwrap_or(floor).min(found)),
             step: if subject.is_live {
                 LIVE_RESOLUTION.recip()

@@ -7,9 +7,10 @@ use tidegate_report::{Column, usage};
 use tidegate_scenario::SloMetric;
 
 use super::Capacity;
-use super::bottleneck::{CLEAR_GAIN, Resource};
+use super::bottleneck::CLEAR_GAIN;
 use super::nodes;
 use super::range::Range;
+use super::resource::Resource;
 use super::search::{Probe, by_rate};
 use crate::document::{Table, change, nanoseconds, or_dash, rate};
 use crate::sample::{self, Sample, Status, Summary};
@@ -302,11 +303,15 @@ impl Capacity {
                 None => format!("Closest: {}.", failure(probe)),
             });
         document.details.extend(closest);
-        let evidence = range.bottleneck.evidence.iter();
-        document.details.extend(evidence.map(|evidence| {
-            let limit = limit_name(range);
-            format!("Throughput is limited by the {limit}: {evidence}.")
-        }));
+        if let Some(evidence) = &range.bottleneck.evidence {
+            document.details.push(match range.bottleneck.limited_by {
+                Some(_) => format!(
+                    "Throughput is limited by the {}: {evidence}.",
+                    limit_name(range)
+                ),
+                None => format!("No single resource limits the throughput: {evidence}."),
+            });
+        }
         let hopeless =
             sample::below_round_trip(&self.slo, range.probes.iter().map(|probe| &probe.sample));
         let advice = range.bottleneck.advice.clone();
@@ -371,7 +376,10 @@ impl Capacity {
             .map_or_else(|| limit_name(range).to_owned(), nodes::Limit::describe);
         let evidence = bottleneck.evidence.iter();
         let mut lines: Vec<String> = evidence
-            .map(|evidence| format!("Limited by the {limit}: {evidence}."))
+            .map(|evidence| match bottleneck.limited_by {
+                Some(_) => format!("Limited by the {limit}: {evidence}."),
+                None => format!("No single resource is the limit: {evidence}."),
+            })
             .collect();
         if bottleneck
             .upgrades
@@ -381,10 +389,11 @@ impl Capacity {
             let together = "No single upgrade gains 10 %, so several resources saturate together.";
             lines.push(together.to_owned());
         }
-        if bottleneck.limited_by == Some(Resource::Window) {
+        if let Some(advice) = &bottleneck.advice {
+            lines.push(advice.clone());
+        } else if bottleneck.limited_by == Some(Resource::Window) {
             lines.extend(self.window_advice.clone());
         }
-        lines.extend(bottleneck.advice.clone());
         lines.extend(
             bottleneck
                 .disk_rate_per_second
@@ -471,6 +480,7 @@ pub(super) fn maximum(range: &Range) -> String {
 pub(super) fn limit_name(range: &Range) -> &'static str {
     match (&range.bottleneck.limit, range.bottleneck.limited_by) {
         (Some(limit), _) => limit.resource.name(),
+        (None, Some(Resource::RoundTrip)) => "round trip",
         (None, resource) => resource.map_or("unknown", Resource::name),
     }
 }

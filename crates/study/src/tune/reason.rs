@@ -177,8 +177,20 @@ pub(super) fn window_ceiling(search: &Search) -> Option<String> {
 
 /// How fast-ingest publishers can get a larger window, given what the server grants.
 pub(crate) fn window_advice(config: &Config) -> Option<String> {
+    let mut groups = config.publishers.iter();
+    if !groups.all(|group| group.client.is_fast_ingest()) {
+        return None;
+    }
     let current = Setting::current(config).filter(|current| !current.per_group)?;
     let share = FlowBudget::of(config)?.share;
+    let first = &config.publishers[0];
+    let window = u32::from(first.flow.min(share)) * u32::from(first.outstanding_acks);
+    if first.batches != 1 && first.messages <= window {
+        return Some(format!(
+            "A batch of {} messages ends before it can fill a larger window; use longer batches or more publishers.",
+            first.messages
+        ));
+    }
     Some(
         match (
             current.window.size() < share,

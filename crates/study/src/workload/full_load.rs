@@ -1,6 +1,7 @@
 //! Whether a steady load fills a stream with `discard = "new"`.
 //!
-//! A study runs only the start of a long load, and so never reaches the stream's limits. Arithmetic decides instead.
+//! A study's runs are shorter or longer than the load, so they would reach the stream's limits later or sooner than it
+//! does. Arithmetic decides instead, and a run that is longer than the load [has room](make_room) for any number.
 
 use std::convert::Infallible;
 
@@ -34,15 +35,13 @@ struct Contents {
 }
 
 impl FullLoad {
-    /// `None` if the stream rejects nothing, or if the runs of `studied` are long enough to show that it does.
+    /// `None` if the stream rejects nothing, or if only the runs of `studied` can show whether it does.
     pub(crate) fn of(written: &Spec, studied: &Spec) -> Option<Self> {
         let config = &written.config;
-        let removes_consumed = config.stream.retention.unwrap_or_default() != Retention::Limits;
-        let is_emptied = removes_consumed && !config.consumers.is_empty();
-        let studied_length = length(&studied.config)?;
-        let is_shortened = length(config).is_none_or(|length| length > studied_length);
-        let can_fill = config.stream.discard == Discard::New && !is_emptied;
-        (can_fill && is_shortened && is_steady(written)).then(|| Self(config.clone()))
+        // Headers can make the stream drop or remove messages, which the arithmetic does not know.
+        let has_headers = config.publishers.iter().any(|it| !it.headers.is_empty());
+        let is_left_to_runs = has_headers && length(config) == Some(length(&studied.config)?);
+        (can_fill(config) && is_steady(written) && !is_left_to_runs).then(|| Self(config.clone()))
     }
 
     /// The highest total rate at which the whole load fits. It is 0 or infinite if the rate makes no difference.
@@ -173,6 +172,21 @@ impl FullLoad {
     }
 }
 
+/// Whether the stream rejects messages at its limits, and nothing but their age removes any.
+fn can_fill(config: &Config) -> bool {
+    let removes_consumed = config.stream.retention.unwrap_or_default() != Retention::Limits;
+    let is_emptied = removes_consumed && !config.consumers.is_empty();
+    config.stream.discard == Discard::New && !is_emptied
+}
+
+/// Lets a stream that would fill remove its oldest messages instead. It keeps its limits, which bound its storage.
+pub(super) fn make_room(config: &mut Config) {
+    if can_fill(config) {
+        config.stream.discard = Discard::Old;
+        config.stream.discard_new_per_subject = false;
+    }
+}
+
 fn on_busiest_subject(group: &Publishers, messages: f64) -> f64 {
     let mean = messages * busiest_share(group);
     if group.subjects > 1 && group.subject_choice != SubjectChoice::InTurn {
@@ -237,7 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn short_loads_are_simulated_instead() {
-        assert_eq!(highest_rate("max_messages = 10", "stop = '5s'"), None);
+    fn short_loads_with_headers_are_simulated_instead() {
+        let stream = "max_messages = 1000";
+        assert_eq!(highest_rate(stream, "stop = '5s'"), Some(200.0));
+        let duplicates =
+            "stop = '5s'\nheaders = [{ from = 1, to = 9, name = 'Nats-Msg-Id', value = 'same' }]";
+        assert_eq!(highest_rate(stream, duplicates), None);
     }
 }

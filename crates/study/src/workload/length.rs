@@ -5,6 +5,7 @@ use tidegate_core::units::Span;
 use tidegate_scenario::{Arrival, Config, Publishers, Spec, WarmUp};
 
 use super::count::{counted_end, ending_early, has_stated_count, lift_count};
+use super::full_load::make_room;
 use super::rate::set_arrival;
 use super::{burst_messages, has_disruptions, is_open_loop, is_steady, undisrupted};
 
@@ -166,6 +167,9 @@ pub(crate) fn stretched(scenario: &Spec, factor: f64) -> Spec {
     let config = &mut stretched.config;
     let stretch =
         |span: &mut Span| span.0 = Time::from_nanos((span.0.as_nanos() as f64 * factor) as u64);
+    if factor > 1.0 {
+        make_room(config);
+    }
     stretch(&mut config.time_limit);
     for group in &mut config.publishers {
         group.stop.iter_mut().for_each(stretch);
@@ -243,6 +247,9 @@ fn set_length(config: &mut Config, length: Time) {
         Some(warm_up) if warm_up > Time::ZERO => length += warm_up,
         _ => config.warm_up = WarmUp::Known(Span(Time::from_nanos(length.as_nanos() / 4))),
     }
+    if self::length(config).is_none_or(|own| own < length) {
+        make_room(config);
+    }
     for group in &mut config.publishers {
         group.stop = None;
     }
@@ -283,6 +290,7 @@ pub(crate) fn saturated_for(scenario: &Spec, length: Time) -> Spec {
         group.start = Span::default();
     }
     config.warm_up = WarmUp::default();
+    make_room(config);
     set_length(config, length.max(across_zones(scenario)));
     saturated
 }

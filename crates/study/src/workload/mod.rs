@@ -27,12 +27,20 @@ pub(crate) fn is_open_loop(config: &Config) -> bool {
         .any(|group| group.arrival != Arrival::Closed)
 }
 
-/// Whether an SLO applies to random arrivals, once the load has a rate.
-pub(crate) fn has_random_latency(scenario: &Spec) -> bool {
+/// Whether chance can decide a run once the load has a rate: an SLO applies to random arrivals, or these are bursts.
+pub(crate) fn depends_on_chance(scenario: &Spec) -> bool {
     let config = &scenario.config;
     let is_random = |group: &Publishers| group.arrival == Arrival::Poisson;
-    config.expect.slo.is_some()
-        && (total_rate(config).is_none() || config.publishers.iter().any(is_random))
+    let has_random_latency = config.expect.slo.is_some()
+        && (total_rate(config).is_none() || config.publishers.iter().any(is_random));
+    has_random_latency || random_burst(config) > 1.0
+}
+
+/// The most messages that arrive together at a random time.
+pub(crate) fn random_burst(config: &Config) -> f64 {
+    let groups = config.publishers.iter();
+    let random = groups.filter(|group| group.arrival == Arrival::Poisson);
+    random.map(|group| group.burst).max().map_or(1.0, f64::from)
 }
 
 /// Whether every part of the run is like any other, so that it can be shortened.

@@ -1,0 +1,158 @@
+//! Tests which upgrade lets the load itself carry more.
+//!
+//! A closed loop shows what limits a steady, uniform load. It has no faults, its fastest groups dominate it, and it does
+//! not wait for consumers. Any other load is therefore run at a rate that fails, with one resource doubled at a time.
+
+use tidegate_scenario::{ClientKind, Discard, Publishers, Spec};
+
+use super::bottleneck::{Bottleneck, CLEAR_GAIN};
+use super::range::Range;
+use super::resource::{Resource, double_window};
+use super::search::by_rate;
+use crate::document::rate;
+use crate::sample::Status;
+use crate::{Evaluator, StudyError, workload};
+
+/// A capacity of this share of the closed-loop throughput has the same limit, unless consumers set it.
+const NEAR_SATURATION: f64 = 0.8;
+/// A seed may pass by luck above the capacity, so the rate is raised up to this many times until it fails.
+const MAX_RAISES: usize = 5;
+/// Each group takes a run to test, so no single one is named among more than this many.
+const MAX_GROUPS: usize = 8;
+
+/// The load at a rate that it does not carry.
+struct Overload {
+    scenario: Spec,
+    rate: f64,
+    /// The worst status with which an upgrade counts as a relief.
+    acceptable: Status,
+}
+
+/// Confirms the resource that the closed loop has named, or replaces it.
+pub(super) fn verify(
+    evaluator: &mut Evaluator<'_>,
+    scenario: &Spec,
+    range: &mut Range,
+) -> Result<(), StudyError> {
+    let config = &scenario.config;
+    let rates = range.max_rate_per_second.zip(range.saturation_per_second);
+    let is_saturated = rates.is_some_and(|(max, saturation)| max >= NEAR_SATURATION * saturation);
+    if is_saturated && !config.simulates_consumers() {
+        return Ok(());
+    }
+    let Some(overload) = Overload::find(evaluator, scenario, range)? else {
+        return Ok(());
+    };
+    let bottleneck = &mut range.bottleneck;
+    let named = bottleneck.limited_by;
+    let mut relief = None;
+    for resource in candidates(scenario, named) {
+        if overload.is_relieved(evaluator, &resource.doubled(&overload.scenario))? {
+            relief = Some(resource);
+            break;
+        }
+    }
+    let at = rate(overload.rate);
+    match relief {
+        Some(_) if relief == named => {}
+        Some(resource) => {
+            let evidence = format!("a run at {at} is carried with {}", resource.upgrade());
+            *bottleneck = Bottleneck::of(resource, evidence);
+        }
+        None if is_saturated => {}
+        None => {
+            let evidence = format!("a run at {at} fails with any one resource doubled");
+            *bottleneck = Bottleneck {
+                evidence: Some(evidence),
+                ..Bottleneck::default()
+            };
+        }
+    }
+    if relief == Some(Resource::Window) && (2..=MAX_GROUPS).contains(&config.publishers.len()) {
+        bottleneck.advice = overload.narrow_group(evaluator)?.map(group_advice);
+    }
+    Ok(())
+}
+
+/// The resources in the order of their tests. A shorter round trip also does what a larger window does, so it is last.
+fn candidates(scenario: &Spec, named: Option<Resource>) -> Vec<Resource> {
+    let config = &scenario.config;
+    let mut others = Vec::new();
+    if config.simulates_consumers() {
+        others.push(Resource::Consumers);
+    }
+    if config.stream.discard == Discard::New {
+        others.push(Resource::Stream);
+    }
+    others.extend(Resource::ALL);
+    others.push(Resource::RoundTrip);
+    others.retain(|resource| Some(*resource) != named);
+    named.into_iter().chain(others).collect()
+}
+
+impl Overload {
+    /// Clearly above the capacity. If no rate holds, the lowest one at which the load fell behind.
+    fn find(
+        evaluator: &mut Evaluator<'_>,
+        scenario: &Spec,
+        range: &Range,
+    ) -> Result<Option<Self>, StudyError> {
+        let (start, acceptable) = if range.max_rate_per_second.is_some() {
+            let failing = range.lowest_failing_rate();
+            (failing.map(|rate| rate * (1.0 + CLEAR_GAIN)), Status::Ok)
+        } else {
+            let probes = range.probes.iter();
+            let behind = probes.filter(|probe| probe.sample.status == Status::Overloaded);
+            let lowest = behind.min_by(by_rate);
+            (lowest.map(|probe| probe.rate_per_second), Status::MissesSlo)
+        };
+        let rates = std::iter::successors(start, |rate| Some(rate * (1.0 + CLEAR_GAIN)));
+        for rate in rates.take(MAX_RAISES) {
+            let overload = Self {
+                scenario: workload::at_rate(scenario, rate),
+                rate,
+                acceptable,
+            };
+            if !overload.is_relieved(evaluator, &overload.scenario)? {
+                return Ok(Some(overload));
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_relieved(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+        upgraded: &Spec,
+    ) -> Result<bool, StudyError> {
+        Ok(evaluator.run_one(upgraded, 0)?.status <= self.acceptable)
+    }
+
+    /// The group whose window alone is enough to double.
+    fn narrow_group(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+    ) -> Result<Option<&Publishers>, StudyError> {
+        for (index, group) in self.scenario.config.publishers.iter().enumerate() {
+            let mut upgraded = self.scenario.clone();
+            double_window(&mut upgraded.config.publishers[index]);
+            if self.is_relieved(evaluator, &upgraded)? {
+                return Ok(Some(group));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn group_advice(group: &Publishers) -> String {
+    let remedy = match group.client {
+        client if client.is_fast_ingest() => "give it a larger window",
+        ClientKind::JetstreamAsync => "raise its in_flight",
+        ClientKind::JetstreamSync => "publish asynchronously there, or add publishers",
+        _ => "give it longer batches or more publishers",
+    };
+    format!(
+        "The group \"{}\" runs out of window first; {remedy}.",
+        group.name
+    )
+}
