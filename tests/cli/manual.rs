@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::common::tree::{files, read, top};
+use crate::sandbox::Sandbox;
 
 /// The most lines that a summary may have.
 const SCREEN: usize = 50;
@@ -87,6 +88,13 @@ fn check(pages: &[&str]) {
         }
     }
     assert!(!outputs.is_empty(), "{pages:?}");
+}
+
+#[test]
+fn a_long_diagram_is_cut_to_the_screen() {
+    let out = Sandbox::new().run(&["sim", "example:bug-false-gap"]).out;
+    assert!(out.lines().count() <= SCREEN, "{out}");
+    assert!(out.contains("[deduplicates 501..504]"), "{out}");
 }
 
 #[test]

@@ -396,9 +396,13 @@ impl Tracker {
     }
 
     fn retire(&mut self, key: BatchKey, captures: &[Capture<'_>]) {
-        let Some(tracked) = self.batches.remove(&key) else {
+        let Some(mut tracked) = self.batches.remove(&key) else {
             return;
         };
+        if tracked.peer.capture_point == CapturePoint::Subscriber {
+            // It may receive messages before the ack that released them.
+            tracked.batch.outstanding_at_least = 1;
+        }
         let context = BatchContext {
             hints: self.hints,
             fit: Fit::new(

@@ -535,7 +535,10 @@ impl Case<'_> {
             1 => "It pinged once".to_owned(),
             count => format!("It pinged {count} times"),
         };
-        match (self.batch.departure, self.stayed_after(silence.since)) {
+        // Pings that arrive at once were a backlog, so the log's times do not show the wait.
+        let waited = self.stayed_after(silence.since);
+        let waited = waited.filter(|waited| silence.pings == 0 || *waited >= MIN_TIMEOUT);
+        match (self.batch.departure, waited) {
             (Some(_), Some(waited)) => format!(
                 "{pings}, and the client left after {}.",
                 duration(waited.as_nanos())

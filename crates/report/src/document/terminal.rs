@@ -3,19 +3,33 @@
 use super::{Block, Document, Line, Table, Text, Tone};
 use crate::diagram;
 use crate::text::printable;
+use tidegate_core::diagram::Diagram;
 
 /// Facts are set in two columns if there are this many and the left values are this short.
 const TWO_COLUMNS_FROM: usize = 12;
 const MAX_LEFT_VALUE: usize = 32;
 /// Longer cells do not widen their column.
 const MAX_COLUMN: usize = 200;
+/// A diagram gives up its oldest rows so that a summary has no more lines than this. The HTML report has them all.
+const SCREEN: usize = 48;
+/// Fewer rows rarely show what led to the failure.
+const MIN_DIAGRAM_ROWS: usize = 16;
 
 impl Document {
     /// The summary as text. Control characters in its content are escaped.
     pub fn text(&self, colour: bool) -> String {
+        let whole = self.text_without(0, colour);
+        match whole.lines().count().checked_sub(SCREEN) {
+            Some(excess) if excess > 0 => self.text_without(excess, colour),
+            _ => whole,
+        }
+    }
+
+    fn text_without(&self, diagram_rows: usize, colour: bool) -> String {
         let mut out = Terminal {
             text: String::new(),
             colour,
+            excess_rows: diagram_rows,
         };
         let mut is_compact = true;
         for block in self.summary() {
@@ -33,6 +47,20 @@ impl Document {
 struct Terminal {
     text: String,
     colour: bool,
+    /// How many rows each diagram should leave out.
+    excess_rows: usize,
+}
+
+/// The diagram without up to `rows` of its oldest rows.
+fn shortened(diagram: &Diagram, rows: usize) -> Diagram {
+    let mut shortened = diagram.clone();
+    let rows = rows.min(diagram.steps.len().saturating_sub(MIN_DIAGRAM_ROWS));
+    let removed = shortened.steps.drain(..rows);
+    let omitted: u64 = removed.map(|step| 1 + step.omitted).sum();
+    if let Some(first) = shortened.steps.first_mut() {
+        first.omitted += omitted;
+    }
+    shortened
 }
 
 impl Terminal {
@@ -45,7 +73,10 @@ impl Terminal {
             Block::Lines(lines) => self.lines(lines),
             Block::Facts(facts) => self.facts(facts),
             Block::Table(table) => self.table(table),
-            Block::Diagram(diagram) => self.text += &diagram::text_after(&self.text, diagram),
+            Block::Diagram(diagram) => {
+                let shortened = shortened(diagram, self.excess_rows);
+                self.text += &diagram::text_after(&self.text, &shortened);
+            }
             Block::Title(_)
             | Block::Heading(_)
             | Block::Cards(_)

@@ -21,7 +21,7 @@ use crate::{RunLane, RunReport, RunResult, World, api, consumers, usage, verdict
 const MAX_EVENTS: usize = 20;
 /// The maximum number of lost ranges listed.
 const MAX_LOST_RANGES: usize = 20;
-/// A run that is explained by a diagram gets charts, and latencies in its summary, only from this many messages.
+/// A run that is explained by a diagram gets charts only from this many messages.
 const MIN_CHARTED_MESSAGES: u64 = 100;
 /// Groups whose rates are all within this fraction of an equal share of the total need no table.
 const SIMILAR_RATES: f64 = 0.05;
@@ -77,7 +77,7 @@ impl RunReport {
         timeline(self, &mut document);
         document.push_section("Totals", Block::facts(rows::total_rows(self)));
         document.push(group_rates(self));
-        if is_measured {
+        if self.diagram.is_none() {
             document.push_section("Latency", latencies(self));
         } else {
             document.push_detail(latencies(self).folded());
