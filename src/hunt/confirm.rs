@@ -28,11 +28,13 @@ const BUG_KEYS: [&str; 3] = ["all_repaired", "repaired", "defects"];
 const TRIGGER_DELAY: Time = Time::from_millis(1);
 
 /// The causes that the traffic and calls of a program, and the read-back, can show in a live run.
-const SHOWN_BY_PROGRAMS: [&str; 22] = [
+const SHOWN_BY_PROGRAMS: [&str; 24] = [
     cause::ADD_SUCCEEDED_AFTER_END,
+    cause::BATCH_STORED_TWICE,
     cause::BLOCKED_AFTER_END,
     cause::CLOSED_IN_GAP_MODE_OK,
     cause::COUNT_WITHOUT_PUB_ACK,
+    cause::FAILED_BATCH_IGNORED,
     cause::FAILURE_FOR_COMMITTED_BATCH,
     cause::FINAL_COUNT_DISCARDED,
     cause::FIRST_ACK_LOST_NO_PING,

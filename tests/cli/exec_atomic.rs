@@ -162,6 +162,40 @@ fn go_client_and_its_planted_bugs_run_everywhere() {
 }
 
 #[test]
+fn retries_are_judged_whatever_their_shape() {
+    let folder = require!(packages::JAVASCRIPT.as_ref());
+    std::fs::copy(
+        project("tests/clients/ledger.mjs"),
+        folder.join("ledger.mjs"),
+    )
+    .unwrap();
+    let ledger = require!(packages::node("ledger.mjs"));
+    for (variant, more, expected) in [
+        ("", LOST_PUB_ACK, &NONE[..]),
+        ("concurrent", LOST_PUB_ACK, &NONE),
+        ("grow", LOST_PUB_ACK, &IGNORED),
+        ("reuse", "", &IGNORED),
+        ("singly", LOST_PUB_ACK, &TWICE),
+        ("split", LOST_PUB_ACK, &TWICE),
+        ("split", LOST_MESSAGE, &NONE),
+    ] {
+        let result = simulate(more, &format!("{ledger} {variant}"));
+        assert_eq!(causes(&result), expected, "{variant}");
+    }
+    let concurrent = format!("{ledger} concurrent");
+    let hunt = [
+        "hunt",
+        "--client=atomic",
+        "--seeds=1..20",
+        PATIENT,
+        "--exec",
+    ];
+    Sandbox::new()
+        .run(&[&hunt[..], &[&concurrent]].concat())
+        .expect(0);
+}
+
+#[test]
 fn reported_calls_and_hangs_are_judged() {
     require!(installed("node"));
     let client = |flaw| format!("node '{}' {flaw}", project("tests/clients/bare_atomic.mjs"));

@@ -266,8 +266,8 @@ pub(super) fn ignored_keys(config: &Config) -> String {
     ];
     let set = keys.iter().filter(|(_, is_set)| *is_set);
     let names = set.map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-    let note =
-        "the command decides what it publishes, whatever size, flow and stream the scenario states";
+    let note = "the command decides what it publishes, whatever size, flow and stream the scenario states; the totals count \
+                only the messages of its batches";
     if names.is_empty() {
         note.to_owned()
     } else {

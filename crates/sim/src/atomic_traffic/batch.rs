@@ -1,6 +1,6 @@
 //! One atomic batch of a program: when it waits, and when and how it ends.
 
-use super::retries::identity_of;
+use super::retries::{Identity, content_of, identity_of};
 use crate::program::{CallResult, ErrorKind};
 use crate::wire::backend::Mark;
 use tidegate_core::machine::Time;
@@ -28,7 +28,9 @@ pub(super) struct Batch {
     pub(super) publisher: PublisherId,
     pub(super) number: BatchNumber,
     /// The identities of its messages, in order.
-    pub(super) messages: Vec<u64>,
+    pub(super) messages: Vec<Identity>,
+    /// The hashes of their subjects and payloads.
+    pub(super) contents: Vec<u64>,
     pub(super) ending: Option<Ending>,
     /// The longest time that a reply took.
     pub(super) longest_wait: Time,
@@ -53,6 +55,7 @@ impl Batch {
             publisher,
             number,
             messages: Vec::new(),
+            contents: Vec::new(),
             ending: None,
             longest_wait: Time::ZERO,
             is_cut_off: false,
@@ -71,11 +74,16 @@ impl Batch {
         self.sent.0 > 1 || self.count.is_some()
     }
 
-    /// Records that the program has started a batch with the message `first`.
-    pub(super) fn supersede(&mut self, now: Mark, first: u64) {
-        self.superseded = Some(now);
-        self.is_given_up =
-            self.waited(now) >= SHORTEST_TIMEOUT && self.messages.first() == Some(&first);
+    /// Records that the program has started a batch with the message `first`. Returns whether it may have left this one.
+    pub(super) fn supersede(&mut self, now: Mark, first: Identity) -> bool {
+        let is_retry = self.messages.first() == Some(&first);
+        let has_waited = self.waited(now) >= SHORTEST_TIMEOUT;
+        let is_concurrent = self.request.is_some() && !has_waited && !is_retry && !self.is_cut_off;
+        if !is_concurrent {
+            self.superseded = Some(now);
+            self.is_given_up = has_waited && is_retry;
+        }
+        !is_concurrent
     }
 
     pub(super) fn send(&mut self, now: Mark, frame: &AtomicFrame, publish: &Publish) -> Vec<Event> {
@@ -83,7 +91,8 @@ impl Batch {
         (self.superseded, self.is_given_up, self.last_at) = (None, false, now.at);
         if operation.stores() && sequence > self.sent {
             self.sent = sequence;
-            self.messages.push(identity_of(publish).hash);
+            self.messages.push(identity_of(publish));
+            self.contents.push(content_of(publish));
         }
         let mut events = vec![Event::Published {
             batch,
@@ -206,7 +215,7 @@ impl Batch {
     }
 
     /// Whether a reply is missing or was late, or the connection broke before the batch had ended.
-    fn may_have_timed_out(&self) -> bool {
+    pub(super) fn may_have_timed_out(&self) -> bool {
         self.request.is_some()
             || self.longest_wait >= SHORTEST_TIMEOUT
             || (self.is_cut_off && self.count.is_none())

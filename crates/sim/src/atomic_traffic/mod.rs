@@ -9,6 +9,7 @@ mod retries;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::batch::Batch;
+use self::retries::Identity;
 pub(crate) use self::retries::identity_of;
 use crate::program::CallResult;
 use crate::wire::backend::Mark;
@@ -33,8 +34,8 @@ pub(crate) struct AtomicTraffic {
     active: BTreeSet<usize>,
     /// The batch and sequence of each frame that awaits a reply, by its reply subject.
     requests: BTreeMap<Token, (usize, BatchSequence)>,
-    /// The messages that were published in another way, whose fate is not followed.
-    unbatched: BTreeSet<u64>,
+    /// The messages that were published in another way, whose fate is not followed, each with the batch before it.
+    unbatched: BTreeMap<Identity, BatchNumber>,
     connection: Connection,
 }
 
@@ -60,7 +61,7 @@ impl AtomicTraffic {
             by_id: BTreeMap::new(),
             active: BTreeSet::new(),
             requests: BTreeMap::new(),
-            unbatched: BTreeSet::new(),
+            unbatched: BTreeMap::new(),
             connection: Connection::Up,
         }
     }
@@ -94,10 +95,9 @@ impl AtomicTraffic {
         id: &str,
         publish: &Publish,
     ) -> Event {
-        let first = identity_of(publish).hash;
-        for index in std::mem::take(&mut self.active) {
-            self.batches[index].supersede(now, first);
-        }
+        let first = identity_of(publish);
+        self.active
+            .retain(|&index| !self.batches[index].supersede(now, first));
         self.by_id.insert(id.to_owned(), self.batches.len());
         self.batches.push(Batch::new(publisher, number, now));
         Event::BatchStarted {
@@ -129,13 +129,13 @@ impl AtomicTraffic {
 
     /// Records a message outside the atomic batches, with which the program may recover from a failed one.
     pub(crate) fn sent_otherwise(&mut self, publish: &Publish) {
-        if self.is_empty() {
+        let Some(latest) = self.latest() else {
             return;
-        }
+        };
         if let Some(reply) = &publish.reply {
             self.requests.remove(reply);
         }
-        self.unbatched.insert(identity_of(publish).hash);
+        self.unbatched.insert(identity_of(publish), latest);
     }
 
     /// The event for a message that is about to reach the program, if it answers a frame of a batch.

@@ -1,7 +1,7 @@
 //! Judges what a program does about a failed atomic batch: it must store the batch once, or say that it did not.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use super::batch::Batch;
 use super::{AtomicTraffic, Connection};
@@ -21,7 +21,11 @@ const TRANSIENT: [u16; 4] = [
     TOO_MANY_REQUESTS,
 ];
 
+/// The refusal of a batch in which any one message has an ID that is already stored.
+const DUPLICATE_ID: u16 = ErrorCode::AtomicDuplicate.number();
+
 /// Two messages are the same if their `Nats-Msg-Id` is, or else their subject and payload.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Identity {
     pub(crate) hash: u64,
     pub(crate) has_id: bool,
@@ -31,15 +35,21 @@ pub(crate) fn identity_of(publish: &Publish) -> Identity {
     let block = publish.header.as_deref();
     let block = block.and_then(|block| HeaderBlock::parse(block).ok());
     let id = block.as_ref().and_then(|it| it.headers.get(MESSAGE_ID));
-    let mut hasher = DefaultHasher::new();
-    match id {
-        Some(id) => id.hash(&mut hasher),
-        None => (publish.subject.as_str(), &publish.payload[..]).hash(&mut hasher),
-    }
     Identity {
-        hash: hasher.finish(),
+        hash: id.map_or_else(|| content_of(publish), hash_of),
         has_id: id.is_some(),
     }
+}
+
+/// A hash of the subject and the payload.
+pub(super) fn content_of(publish: &Publish) -> u64 {
+    hash_of((publish.subject.as_str(), &publish.payload[..]))
+}
+
+fn hash_of(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 impl AtomicTraffic {
@@ -78,16 +88,22 @@ impl AtomicTraffic {
     ) -> Vec<Violation> {
         let batches = self.batches.iter();
         let stored: Vec<&Batch> = batches.filter(|batch| is_stored(batch.number)).collect();
-        let ignored = has_succeeded.then(|| self.ignored_failure(&stored));
-        let found = [ignored.flatten(), self.stored_twice(&stored)];
-        found.into_iter().flatten().collect()
+        let mut found = Vec::new();
+        if has_succeeded {
+            let ignored = self.ignored_failure(&stored);
+            found.extend(ignored.or_else(|| self.reused_ids(&stored)));
+        }
+        if !self.repeats_by_itself() {
+            found.extend(stored_twice(&stored).or_else(|| self.resent_in_parts(&stored)));
+        }
+        found
     }
 
     fn ignored_failure(&self, stored: &[&Batch]) -> Option<Violation> {
-        let present: BTreeSet<u64> = stored
+        let present: BTreeSet<Identity> = stored
             .iter()
             .flat_map(|batch| &batch.messages)
-            .chain(&self.unbatched)
+            .chain(self.unbatched.keys())
             .copied()
             .collect();
         let last_stored = stored.last().map(|batch| batch.number);
@@ -98,12 +114,14 @@ impl AtomicTraffic {
                 return None;
             }
             // The stream will never take these messages, so others may replace them.
-            let is_rejected = ending.outcome == Outcome::Refused && !TRANSIENT.contains(&ending.code);
+            let is_rejected = ending.outcome == Outcome::Refused
+                && ending.code != DUPLICATE_ID
+                && !TRANSIENT.contains(&ending.code);
             if is_rejected && last_stored > Some(batch.number) {
                 return None;
             }
             let messages = batch.messages.iter();
-            let missing = messages.filter(|hash| !present.contains(hash)).count();
+            let missing = messages.filter(|it| !present.contains(it)).count();
             let fate = match (ending.outcome, ending.code) {
                 (Outcome::TimedOut, _) => "got no reply".to_owned(),
                 (_, 0) => "was never committed".to_owned(),
@@ -116,26 +134,59 @@ impl AtomicTraffic {
         })
     }
 
-    fn stored_twice(&self, stored: &[&Batch]) -> Option<Violation> {
-        if self.repeats_by_itself() {
+    /// A batch that was refused because a confirmed one has its IDs, although it has other messages.
+    fn reused_ids(&self, stored: &[&Batch]) -> Option<Violation> {
+        let contents = stored.iter().flat_map(|batch| &batch.contents);
+        let contents: BTreeSet<u64> = contents.copied().collect();
+        let mut confirmed: BTreeSet<Identity> = BTreeSet::new();
+        self.batches.iter().find_map(|batch| {
+            let ending = batch.ending?;
+            if ending.outcome == Outcome::Committed && !batch.may_have_timed_out() {
+                confirmed.extend(&batch.messages);
+            }
+            if ending.code != DUPLICATE_ID || ending.is_reported {
+                return None;
+            }
+            let messages = batch.messages.iter().zip(&batch.contents);
+            let lost = messages.filter(|(id, content)| confirmed.contains(id) && !contents.contains(content));
+            let lost = lost.count();
+            let message = format!(
+                "the program exited with 0, although an atomic batch failed with error {DUPLICATE_ID} and the stream lacks \
+                 {lost} of its messages; they have the Nats-Msg-Id of other messages, which a PubAck had confirmed"
+            );
+            (lost > 0).then(|| violation(batch, cause::FAILED_BATCH_IGNORED, message))
+        })
+    }
+
+    /// A stored batch in doubt whose messages were sent again without IDs, in other batches or singly.
+    fn resent_in_parts(&self, stored: &[&Batch]) -> Option<Violation> {
+        let mut last_copy = BTreeMap::new();
+        let mut recurring = BTreeSet::new();
+        for batch in stored {
+            for message in &batch.messages {
+                let earlier: Option<&Batch> = last_copy.insert(message, batch);
+                if earlier.is_some_and(|it| it.number == batch.number || !has_failed(it)) {
+                    recurring.insert(message);
+                }
+            }
+        }
+        // Among equal messages, one that follows a failure need not be a retry.
+        if !recurring.is_empty() {
             return None;
         }
-        let mut earlier: BTreeMap<&[u64], &Batch> = BTreeMap::new();
-        stored.iter().find_map(|batch| {
-            let first = earlier.insert(&batch.messages, batch)?;
-            let message = if has_failed(first) {
-                format!(
-                    "the program retried an atomic batch that was in doubt, and its {} messages are now stored twice; \
-                     give each a Nats-Msg-Id, so that the server refuses the retry with 10201",
-                    batch.messages.len()
-                )
-            } else {
-                format!(
-                    "the program stored an atomic batch of {} messages again, although a PubAck had confirmed it",
-                    batch.messages.len()
-                )
+        let mut in_doubt = stored.iter().filter(|batch| has_failed(batch));
+        in_doubt.find_map(|batch| {
+            let is_resent = |message: &&Identity| {
+                let is_in_later_batch = last_copy[message].number > batch.number;
+                is_in_later_batch || self.unbatched.get(message) >= Some(&batch.number)
             };
-            Some(violation(first, cause::BATCH_STORED_TWICE, message))
+            let without_id = batch.messages.iter().filter(|message| !message.has_id);
+            let resent = without_id.filter(is_resent).count();
+            let message = format!(
+                "the program resent {resent} messages of an atomic batch that was in doubt, and had been stored; give \
+                 each a Nats-Msg-Id, so that the server recognises the copies"
+            );
+            (resent > 0).then(|| violation(batch, cause::BATCH_STORED_TWICE, message))
         })
     }
 
@@ -152,6 +203,26 @@ impl AtomicTraffic {
         (are_equal && is_planned(self.batches.len()))
             || (repeats_confirmed && is_planned(successes.count()))
     }
+}
+
+fn stored_twice(stored: &[&Batch]) -> Option<Violation> {
+    let mut earlier: BTreeMap<&[Identity], &Batch> = BTreeMap::new();
+    stored.iter().find_map(|batch| {
+        let first = earlier.insert(&batch.messages, batch)?;
+        let count = batch.messages.len();
+        let message = if has_failed(first) {
+            format!(
+                "the program retried an atomic batch that was in doubt, and its {count} messages are now stored twice; \
+                 give each a Nats-Msg-Id, so that the server refuses the retry with {DUPLICATE_ID}"
+            )
+        } else {
+            format!(
+                "the program stored two equal atomic batches of {count} messages, although a PubAck had confirmed the \
+                 first; if they are different data, give each message its own Nats-Msg-Id"
+            )
+        };
+        Some(violation(first, cause::BATCH_STORED_TWICE, message))
+    })
 }
 
 fn has_failed(batch: &Batch) -> bool {
