@@ -299,6 +299,92 @@ fn a_varied_rate_wins_over_an_override() {
     assert!((3_900.0..4_100.0).contains(&rate), "{rate}");
 }
 
+#[test]
+fn studies_reach_the_second_batch() {
+    // Each publisher starts one every 100 s, and waits two round trips for it.
+    let group = "rate_per_second = 500\nmessages = 50000\nbatches = 0\nstop = '3m'";
+    let sandbox = scenario("warm_up = '2s'\nexpect.slo = ['max<55ms']", &[group]);
+    run(&sandbox, "sim s.toml --duration 20s").expect(0);
+    run(&sandbox, "sim s.toml").expect(1);
+    assert_eq!(
+        json(&sandbox, "capacity s.toml --strict", 1)["need_met"],
+        false
+    );
+}
+
+#[test]
+fn tune_reaches_a_late_header() {
+    let group = "rate_per_second = 100\nstop = '2m'\n\
+                 headers = [{ from = 9000, to = 9000, name = 'Nats-Expected-Last-Sequence', value = '1' }]";
+    let out = run(&scenario("", &[group]), "tune s.toml").expect(1).out;
+    assert!(out.contains("error 10071"), "{out}");
+}
+
+#[test]
+fn capacity_reaches_a_late_probe() {
+    let start = "probes = [{ operation = 'purge', every = '100ms', start = '12s' }]\n\
+                 expect.slo = ['api_p99<100ms']";
+    let sandbox = scenario(start, &["rate_per_second = 100\nstop = '15s'"]);
+    assert_eq!(json(&sandbox, "capacity s.toml", 0)["need_met"], true);
+}
+
+#[test]
+fn no_rate_escapes_a_triggered_fault() {
+    let start = "faults = [{ action = 'hold', after = 'flow-ack', nth = 400, until = '3s' }]\n\
+                 expect.slo = ['max<1s']";
+    let sandbox = scenario(start, &["rate_per_second = 300\nmessages = 3000"]);
+    assert!(json(&sandbox, "capacity s.toml", 1)["max_rate_per_second"].is_null());
+}
+
+#[test]
+fn messages_of_random_sizes_fit_at_the_capacity() {
+    let group = "rate_per_second = 300\nstop = '1m'\npayload = { median = '1KiB', p99 = '32KiB', max = '256KiB' }";
+    let sandbox = scenario("stream = { discard = 'new', max_bytes = '10MB' }", &[group]);
+    let rate = number(&json(&sandbox, "capacity s.toml", 0)["max_rate_per_second"]);
+    run(
+        &sandbox,
+        &format!("sim s.toml --rate {rate} --seeds 101..140"),
+    )
+    .expect(0);
+}
+
+#[test]
+fn expiry_keeps_a_stream_from_filling() {
+    let stream = "stream = { discard = 'new', max_messages = 1000, max_age = '1s' }";
+    let sandbox = scenario(stream, &["rate_per_second = 100\nstop = '8s'"]);
+    run(&sandbox, "tune s.toml").expect(0);
+    assert_eq!(json(&sandbox, "capacity s.toml", 0)["need_met"], true);
+}
+
+#[test]
+fn losing_messages_does_not_win_the_ranking() {
+    let load = "--publishers 2 --rate 300 --rtt 4ms --replicas 3 --storage memory --duration 20s --set gap=ok";
+    let tuned = json(&Sandbox::new(), &format!("tune {load} {KILL}"), 0);
+    let lost = number(&tuned["recommended"]["lost"]["mean"]);
+    assert!(lost < 60.0, "{lost}");
+}
+
+#[test]
+fn a_setting_for_many_workloads_holds_on_fresh_seeds() {
+    let load = "--publishers 2 --rate 200 --set arrival=poisson --set burst=20 --duration 4s --slo p99<250ms";
+    let tuned = json(
+        &Sandbox::new(),
+        &format!("tune {load} --vary rtt=5ms,23ms"),
+        0,
+    );
+    let is_carried = |index: usize| !tuned["workloads"][index]["regret"].is_null();
+    assert_eq!([0, 1].map(is_carried), [true, false]);
+}
+
+#[test]
+fn capacity_prints_a_command_for_changing_rates() {
+    let group =
+        "stop = '4s'\nrates = [{ at = '0s', per_second = 200 }, { at = '2s', per_second = 400 }]";
+    let sandbox = scenario("", &[group]);
+    let found = json(&sandbox, "capacity s.toml", 0);
+    assert!(check(&sandbox, &found).len() >= 4);
+}
+
 /// Asserts that the `sim` command of a capacity gives the runs that confirmed it.
 #[track_caller]
 fn assert_confirming_runs_repeat(sandbox: &Sandbox, found: &Value) {

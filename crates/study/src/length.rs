@@ -74,6 +74,11 @@ impl RunLength {
         })
     }
 
+    /// The total rate that the load is expected to reach, or 0 on real servers.
+    pub(crate) fn rate(self) -> f64 {
+        self.rate.unwrap_or(0.0)
+    }
+
     /// The scenario's own rate, if it has one and is simulated.
     pub(crate) fn or_offered(self, scenario: &Spec) -> Self {
         let offered = workload::total_rate(&scenario.config);

@@ -165,7 +165,8 @@ fn as_overrides(differences: &[Difference], wanted: &Value) -> Vec<String> {
             continue;
         }
         let key = difference.key.as_str();
-        let bare = key.strip_prefix("publishers.0.").filter(|_| has_one_group);
+        let bare = key.strip_prefix("publishers.0.");
+        let bare = bare.filter(|name| has_one_group && !name.contains('.'));
         let value = override_value(&difference.value);
         overrides.push(format!("{}={value}", bare.unwrap_or(key)));
     }

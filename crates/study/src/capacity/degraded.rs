@@ -8,6 +8,7 @@ use tidegate_scenario::Spec;
 use super::range::{Range, Subject};
 use crate::length::RunLength;
 use crate::outage::Outage;
+use crate::workload::LateEvents;
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
 /// Placement depends on the seed, so the checks take turns among this many of the worst servers.
@@ -67,6 +68,7 @@ impl Degraded {
             baseline: longer.as_ref().unwrap_or(baseline),
             degraded: Some((&suspects, healthy)),
             full_load: None,
+            late_events: LateEvents::of(evaluator.scenario, is_live),
             is_live,
         };
         let mut range = Range::default();

@@ -33,7 +33,7 @@ use crate::length::RunLength;
 use crate::limit::STEP;
 use crate::outage::Outage;
 use crate::sim_command::sim_command;
-use crate::workload::FullLoad;
+use crate::workload::{FullLoad, LateEvents};
 use crate::{Evaluator, Forecast, StudyError, Trial, Vary, calibrate, workload};
 
 /// Live searches disagree, and the answer is the lowest of this many.
@@ -259,10 +259,18 @@ fn survey(
         baseline: longer.as_ref().unwrap_or(&baseline),
         degraded: None,
         full_load: full_load.as_ref(),
+        late_events: LateEvents::of(written, evaluator.is_live()),
         is_live: evaluator.is_live(),
     };
     let searches = range.find(evaluator, &subject, repeats)?;
     range.judge_need(evaluator, timed)?;
+    if let Some(max) = range.max_rate_per_second
+        && let Some(note) = subject
+            .late_events
+            .note(&workload::at_rate(timed, max), max)
+    {
+        evaluator.header.note_once(&note);
+    }
     let next_rate = range.unguarded.map(|rate| rate / STEP);
     let full_stream = subject.full_load.zip(next_rate);
     if let Some(stream) = full_stream.and_then(|(it, rate)| Bottleneck::of_full_stream(it, rate)) {

@@ -12,7 +12,7 @@ use crate::estimate::Estimate;
 use crate::limit::{Check, ConfirmedLimit, LimitSearch, STEP, Variant, round_down};
 use crate::outage::Outage;
 use crate::sample::{self, Status};
-use crate::workload::FullLoad;
+use crate::workload::{FullLoad, LateEvents};
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
 pub(super) const SIM_PARAMETERS: Parameters = Parameters {
@@ -106,6 +106,7 @@ pub(super) struct Subject<'a> {
     pub(super) degraded: Option<(&'a [Outage], f64)>,
     /// The load as written, if it can fill its stream.
     pub(super) full_load: Option<&'a FullLoad>,
+    pub(super) late_events: LateEvents,
     pub(super) is_live: bool,
 }
 
@@ -118,7 +119,8 @@ impl Subject<'_> {
     fn variant(&self, rate: f64, is_long: bool, turn: usize) -> Spec {
         let scenario = workload::at_rate(self.scenario, rate);
         let scenario = if is_long {
-            workload::stretched(&scenario, LONG_RUN)
+            let stretch = self.late_events.stretch(&scenario, rate);
+            workload::stretched(&scenario, stretch.map_or(LONG_RUN, |it| it.max(LONG_RUN)))
         } else {
             scenario
         };

@@ -316,9 +316,9 @@ impl Capacity {
             sample::below_round_trip(&self.slo, range.probes.iter().map(|probe| &probe.sample));
         let advice = range.bottleneck.advice.clone();
         document.details.push(
-            advice
-                .or(hopeless)
-                .unwrap_or_else(|| "`tidegate tune` shows whether another flow helps.".to_owned()),
+            advice.or(hopeless).unwrap_or_else(|| {
+                "`tidegate tune` shows whether another setting helps.".to_owned()
+            }),
         );
     }
 

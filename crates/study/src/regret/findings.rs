@@ -223,6 +223,9 @@ fn add_notes(header: &mut Header, matrix: &Matrix, rank: Rank, resolution: f64) 
         let scope = "One outstanding ack is never recommended, because it stalls some clients. Ack timeouts and ping \
                      intervals are not tuned.";
         header.note_method(scope.to_owned());
+        let confirmed =
+            "The recommendation carries a workload only if it also holds there on fresh seeds.";
+        header.note_method(confirmed.to_owned());
     } else {
         let clients = search::current(matrix).map_or_else(
             || "each workload's setting".to_owned(),

@@ -6,7 +6,9 @@ use tidegate_scenario::{InputError, Spec};
 
 use super::policy::Policy;
 use super::workloads::Workload;
+use crate::confirmation::{CONCLUSIVE_SEEDS, Confirmation, FRESH_SEEDS, fewest_seeds};
 use crate::sample::Status;
+use crate::workload::has_disruptions;
 use crate::{Evaluator, Sample, StudyError, Trial};
 
 /// nats-server's own policy.
@@ -113,6 +115,35 @@ impl Matrix {
         Ok(has_grown)
     }
 
+    /// Runs a setting on fresh seeds until it [holds](crate::confirmation) or fails on each workload that it seems to
+    /// carry. Returns whether it holds on all of those.
+    pub(super) fn confirm(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        setting: Candidate,
+    ) -> Result<bool, StudyError> {
+        let mut cells = self.columns(&[setting]);
+        cells.retain(|&(at, _)| self.cost(at, setting).is_some());
+        let mut open = cells.clone();
+        let mut fresh = 0;
+        while !open.is_empty() {
+            fresh = (fresh + FRESH_SEEDS).min(CONCLUSIVE_SEEDS);
+            self.measure(evaluator, open.iter().copied(), self.repeats + fresh)?;
+            open.retain(|&(at, _)| {
+                let samples = self.samples(at, setting);
+                let is_erratic = has_disruptions(&self.workloads[at].scenario.config);
+                match Confirmation::of_simulations(&samples[self.repeats.min(samples.len())..]) {
+                    Confirmation::Held => fresh < fewest_seeds(false, is_erratic),
+                    Confirmation::Marginal { .. } => true,
+                    Confirmation::Failed => false,
+                }
+            });
+        }
+        Ok(cells
+            .iter()
+            .all(|&(at, _)| self.cost(at, setting).is_some()))
+    }
+
     /// The cells of `candidates` on every workload.
     pub(super) fn columns(&self, candidates: &[Candidate]) -> Vec<(usize, Candidate)> {
         let row = |workload| candidates.iter().map(move |one| (workload, *one));
@@ -158,6 +189,10 @@ impl Matrix {
         metric: fn(&Sample) -> Option<f64>,
     ) -> Option<f64> {
         let samples = self.samples(workload, candidate);
+        // A policy's further seeds only compare it with nats-server's.
+        if candidate.window().is_some() && !samples.iter().all(is_carried) {
+            return None;
+        }
         mean(&samples[..samples.len().min(self.repeats)], metric)
     }
 

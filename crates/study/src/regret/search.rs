@@ -175,7 +175,9 @@ pub(super) fn run(
             .filter(|(_, other)| other.not_carried_weight <= regret.not_carried_weight);
         let second: Vec<_> = second.into_iter().map(|(second, _)| *second).collect();
         if rivals.is_empty() && !matrix.measure(evaluator, matrix.columns(&second), repeats)? {
-            return recheck_regressions(evaluator, matrix, best);
+            if best.window().is_none() || matrix.confirm(evaluator, best)? {
+                return recheck_regressions(evaluator, matrix, best);
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::evaluator::slo_of;
 use crate::length::RunLength;
 use crate::tune::setting::FlowBudget;
 use crate::vary::combinations;
-use crate::workload::FullLoad;
+use crate::workload::{FullLoad, LateEvents};
 use crate::{Evaluator, StudyError, Vary, tune, workload};
 
 const MAX_WORKLOADS: usize = 2_000;
@@ -202,6 +202,10 @@ pub(super) fn complete(
                     "where a load with faults has no length, publishers are assumed to start a new batch after a \
                      failed one; `sim` does so with --duration",
                 );
+            }
+            let late_events = LateEvents::unreached(&one.scenario);
+            if let Some(note) = late_events.note(&studied, run_length.rate()) {
+                evaluator.header.note_once(&note);
             }
             one.full_load = FullLoad::of(&one.scenario, &studied);
             one.scenario = studied;

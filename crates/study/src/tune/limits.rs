@@ -269,6 +269,19 @@ impl Search {
         evaluator: &mut Evaluator<'_>,
         best: &Candidate,
     ) -> Result<Verdict<Option<Limits>>, StudyError> {
+        let throughput = best.summary.throughput();
+        if let Some(stretch) = self.late_events.stretch(&self.scenario, throughput) {
+            let scenario = workload::stretched(&self.scenario, stretch);
+            let sample = evaluator.run_one(&best.setting.apply(&scenario), self.repeats)?;
+            if sample.status != Status::Ok {
+                return Ok(Verdict::Refuted(Box::new(Refutation {
+                    setting: best.setting,
+                    scenario,
+                    repeat: self.repeats,
+                    sample,
+                })));
+            }
+        }
         if !self.is_open_loop() {
             let search = LimitSearch::at(1.0, &self.scenario, self.repeats);
             let scenario = |_| self.scenario.clone();
@@ -337,16 +350,25 @@ impl Search {
 
         let is_light = edge.beyond.is_none() && self.is_lightly_loaded(best, stress, edge.factor);
         let is_thorough = !is_live && !is_light;
+        let until_late_events = |factor: f64| {
+            let run = self.stressed(stress, factor, 1.0);
+            self.late_events.stretch(&run, best.summary.throughput())
+        };
         let search = LimitSearch {
             bound: 1.0,
             screening_seeds: if is_thorough { SCREENING_SEEDS } else { 1 },
-            long_run: is_thorough && workload::is_steady(&self.scenario),
+            long_run: (is_thorough && workload::is_steady(&self.scenario))
+                || until_late_events(edge.factor).is_some(),
             guard_band: true,
             stop_early_above: GUARD * self.required.factor(stress),
             ..LimitSearch::at(edge.factor, &self.scenario, self.repeats)
         };
         let scenario = |check: Check| {
-            let stretch = if check.is_long { LONG_RUN } else { 1.0 };
+            let stretch = if check.is_long {
+                until_late_events(check.value).map_or(LONG_RUN, |it| it.max(LONG_RUN))
+            } else {
+                1.0
+            };
             self.stressed(stress, check.value, stretch)
         };
         let mut log = Vec::new();

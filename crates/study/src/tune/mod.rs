@@ -38,7 +38,7 @@ use crate::header::Header;
 use crate::length::RunLength;
 use crate::sample::Status;
 use crate::sim_command::sim_command;
-use crate::workload::FullLoad;
+use crate::workload::{FullLoad, LateEvents};
 use crate::{Evaluator, Forecast, StudyError, workload};
 
 /// About how many runs test margins and limits.
@@ -198,6 +198,10 @@ impl Review {
         self.confirm_best(evaluator, search)?;
         self.client_bugs = search.client_bugs(evaluator)?;
         if let Some(best) = self.confirmed {
+            let throughput = search.candidates[&best].summary.throughput();
+            if let Some(note) = search.late_events.note(&search.scenario, throughput) {
+                evaluator.header.note_once(&note);
+            }
             for setting in BTreeSet::from([best, search.baselines[0]]) {
                 search.measure_loss(evaluator, setting)?;
             }
@@ -312,6 +316,7 @@ fn prepare(
             .as_ref()
             .map_or(f64::INFINITY, FullLoad::highest_factor),
         full_load,
+        late_events: LateEvents::of(written, evaluator.is_live()),
         saturated: match setting::FlowBudget::of(config) {
             Some(budget) => {
                 let widest = budget.widest_window() * u64::from(config.stream.count);
@@ -366,7 +371,9 @@ pub(crate) fn shortened(scenario: &Spec, run_length: RunLength, live: bool) -> S
     {
         run_length.timed(scenario)
     } else {
-        scenario.clone()
+        let mut as_written = scenario.clone();
+        workload::imitate_expiry(&mut as_written);
+        as_written
     }
 }
 

@@ -9,7 +9,7 @@ use super::margin::{Margin, RoundTrip, Stress};
 use super::ranking::{Candidate, HEADROOM, Ranking};
 use super::setting::Setting;
 use crate::sample::{Status, Summary};
-use crate::workload::FullLoad;
+use crate::workload::{FullLoad, LateEvents};
 use crate::{Evaluator, Sample, StudyError, Trial, bisect, workload};
 
 /// Flows within this factor of each other are not bisected further.
@@ -28,6 +28,8 @@ const SIM_FINAL_ROUNDS: usize = 3;
 pub(super) const FINALISTS: usize = 3;
 /// An outage sets the p99 if it is this many times that of the same load without faults.
 const OUTAGE_FACTOR: f64 = 2.0;
+/// A loss of this share of the messages is half of those above the p99, and so changes it.
+const HIDING_LOSS: f64 = 0.005;
 
 const OVERFLOW: &str =
     "the windows together exceed the stream's ingest queue, which refuses messages when it is full";
@@ -40,6 +42,7 @@ pub(super) struct Search {
     pub(super) undisrupted: Spec,
     /// The load as written, if the runs are too short to fill its stream.
     pub(super) full_load: Option<FullLoad>,
+    pub(super) late_events: LateEvents,
     /// The multiple of the load that still fits into that stream.
     pub(super) fitting_factor: f64,
     pub(super) outage_sets_p99: bool,
@@ -175,8 +178,16 @@ impl Search {
             let without_faults = evaluator
                 .run_one(&lowest.setting.apply(&self.undisrupted), 0)?
                 .p99_ns;
-            self.outage_sets_p99 =
-                without_faults.is_some_and(|p99| lowest.p99() > OUTAGE_FACTOR * p99);
+            // Messages without an ack have no latency, so a window that loses the outage's messages hides it.
+            let seconds = workload::forecast(&self.scenario.config).seconds;
+            let acknowledged = lowest.summary.throughput() * seconds;
+            let mut samples = lowest.samples.iter();
+            let hides_outage = samples.any(|sample| {
+                let missing = sample.lost.unwrap_or(0).max(sample.unacknowledged);
+                missing as f64 > HIDING_LOSS * acknowledged
+            });
+            self.outage_sets_p99 = hides_outage
+                || without_faults.is_some_and(|p99| lowest.p99() > OUTAGE_FACTOR * p99);
             self.measure_without_faults(evaluator)?;
         }
         if self.is_open_loop() {

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use tidegate_scenario::{Arrival, Config, Discard, Publishers, Retention, Spec, SubjectChoice};
 
 use super::count::message_count;
-use super::{is_steady, length, total_rate};
+use super::{is_steady, length, payload_variance, total_rate};
 use crate::document::rate;
 use crate::plan::{DEVIATIONS, busiest_share, max_age, record_bytes};
 use crate::sample::Status;
@@ -19,6 +19,8 @@ const LOWEST_RATE: f64 = 1e-3;
 const HIGHEST_RATE: f64 = 1e10;
 /// Finer than the three digits that reports print.
 const RESOLUTION: f64 = 1.001;
+/// Messages of random sizes exceed their mean total by this many standard deviations in about one run of a thousand.
+const SIZE_DEVIATIONS: f64 = 3.0;
 
 /// A load as it is written, whose stream rejects messages at its limits.
 #[derive(Clone)]
@@ -29,6 +31,8 @@ pub(crate) struct FullLoad(Config);
 struct Contents {
     messages: f64,
     bytes: f64,
+    /// Of the bytes, through the sizes of the messages.
+    variance: f64,
     /// The messages of the busiest subject of one publisher, and of those that publishers share.
     own_subject: f64,
     shared_subject: f64,
@@ -40,7 +44,8 @@ impl FullLoad {
         let config = &written.config;
         // Headers can make the stream drop or remove messages, which the arithmetic does not know.
         let has_headers = config.publishers.iter().any(|it| !it.headers.is_empty());
-        let is_left_to_runs = has_headers && length(config) == Some(length(&studied.config)?);
+        let has_same_length = length(config) == Some(length(&studied.config)?);
+        let is_left_to_runs = has_headers && has_same_length && can_fill(&studied.config);
         (can_fill(config) && is_steady(written) && !is_left_to_runs).then(|| Self(config.clone()))
     }
 
@@ -103,7 +108,8 @@ impl FullLoad {
         let exceeds = |held: f64, limit: Option<u64>| limit.is_some_and(|it| held > it as f64);
         self.contents(total).into_iter().find_map(|held| {
             let subject = held.own_subject.max(held.shared_subject);
-            if exceeds(held.bytes, stream.max_bytes.map(|bytes| bytes.0)) {
+            let bytes = held.bytes + SIZE_DEVIATIONS * held.variance.sqrt();
+            if exceeds(bytes, stream.max_bytes.map(|bytes| bytes.0)) {
                 Some("max_bytes")
             } else if exceeds(held.messages, stream.max_messages) {
                 Some("max_messages")
@@ -147,6 +153,7 @@ impl FullLoad {
                 }
                 held.messages += messages;
                 held.bytes += messages * record;
+                held.variance += messages * payload_variance(group);
             }
             first += group.count;
         }
@@ -184,6 +191,14 @@ pub(super) fn make_room(config: &mut Config) {
     if can_fill(config) {
         config.stream.discard = Discard::Old;
         config.stream.discard_new_per_subject = false;
+    }
+}
+
+/// The simulator does not expire messages, so its runs would fill a stream that `max_age` keeps small.
+pub(crate) fn imitate_expiry(scenario: &mut Spec) {
+    let expires = max_age(&scenario.config.stream).is_some();
+    if expires && is_steady(scenario) && length(&scenario.config).is_some() {
+        make_room(&mut scenario.config);
     }
 }
 

@@ -4,10 +4,10 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
 use tidegate_scenario::{Arrival, Config, Publishers, Spec, WarmUp};
 
-use super::count::{counted_end, ending_early, has_stated_count, lift_count};
-use super::full_load::make_room;
+use super::count::{counted_end, ending_early, has_stated_count, lift_count, message_count};
+use super::full_load::{imitate_expiry, make_room};
 use super::rate::set_arrival;
-use super::{burst_messages, has_disruptions, is_open_loop, is_steady, undisrupted};
+use super::{burst_messages, has_disruptions, is_open_loop, is_permanent, is_steady, undisrupted};
 
 /// Length of a run on real servers, unless the user or the shape of the load sets it.
 const LIVE_LENGTH: Time = Time::from_secs(2);
@@ -27,6 +27,8 @@ const MIN_BURSTS: f64 = 8.0;
 const MAX_SETTLING_SECONDS: u64 = 60;
 /// Time after the last fault for an election and the backlog that it causes.
 const RECOVERY: Time = Time::from_secs(15);
+/// A load that its number of messages ends has time to send them at this rate per publisher, below which no study goes.
+const SLOWEST_RATE: f64 = 2.0;
 
 /// When the last group stops, if any has a `stop`.
 pub(crate) fn length(config: &Config) -> Option<Time> {
@@ -52,6 +54,19 @@ pub(crate) fn timed(scenario: &Spec, longest: Option<Time>) -> Spec {
         (Some(length), true) if length > warm_up + bounded(MAX_SIM_LENGTH) => {
             set_length(config, bounded(MAX_SIM_LENGTH));
         }
+        (None, _) if longest.is_some() && is_counted_to_its_faults(scenario) => {
+            let groups = config.publishers.iter();
+            let most = groups.filter_map(message_count).fold(0.0, f64::max);
+            let latest = last_change(config) + seconds(most / SLOWEST_RATE);
+            run_until(config, latest.max(RECOVERY));
+            for (group, own) in config
+                .publishers
+                .iter_mut()
+                .zip(&scenario.config.publishers)
+            {
+                (group.messages, group.batches) = (own.messages, own.batches);
+            }
+        }
         (length, _) => {
             let margin = if has_disruptions(config) {
                 RECOVERY
@@ -64,7 +79,21 @@ pub(crate) fn timed(scenario: &Spec, longest: Option<Time>) -> Spec {
             keep_stated_counts(config, scenario);
         }
     }
+    imitate_expiry(&mut timed);
     timed
+}
+
+/// Whether the user has stated the number of messages, and frames rather than times trigger the faults. A run of a fixed
+/// length would then pass at any rate that is too low to reach them.
+fn is_counted_to_its_faults(scenario: &Spec) -> bool {
+    let config = &scenario.config;
+    let mut disruptions = config.faults.iter().filter(|fault| !is_permanent(fault));
+    let mut groups = config.publishers.iter().enumerate();
+    has_disruptions(config)
+        && disruptions.all(|fault| fault.start_time().is_none())
+        && groups.all(|(index, group)| {
+            has_stated_count(scenario, index) && message_count(group).is_some()
+        })
 }
 
 /// When the last group with a rate has sent the number of messages that the user has stated.
@@ -201,7 +230,7 @@ fn sim_length(config: &Config) -> Time {
     Time::from_secs(seconds.min(MAX_SETTLING_SECONDS)).max(SIM_LENGTH)
 }
 
-/// When the last fault ends, the last publisher starts or the rate last changes.
+/// When the last fault ends, the last client starts or the rate last changes.
 fn last_change(config: &Config) -> Time {
     let faults = config
         .faults
@@ -218,9 +247,11 @@ fn last_change(config: &Config) -> Time {
         group.start.0 + stagger + group.rates.last().map_or(Time::ZERO, |change| change.at.0)
     });
     let consumers = config.consumers.iter().map(|group| group.start.0);
+    let probes = config.probes.iter().map(|probe| probe.start.0);
     faults
         .chain(groups)
         .chain(consumers)
+        .chain(probes)
         .max()
         .unwrap_or(Time::ZERO)
 }
@@ -288,6 +319,9 @@ pub(crate) fn saturated_for(scenario: &Spec, length: Time) -> Spec {
     }
     for group in &mut config.consumers {
         group.start = Span::default();
+    }
+    for probe in &mut config.probes {
+        probe.start = Span::default();
     }
     config.warm_up = WarmUp::default();
     make_room(config);

@@ -3,6 +3,7 @@
 mod count;
 mod description;
 mod full_load;
+mod late_events;
 mod length;
 mod rate;
 
@@ -13,7 +14,8 @@ use tidegate_scenario::{Arrival, Config, Fault, FaultAction, PayloadSize, Publis
 
 pub(crate) use self::count::{message_count, sustain_all_groups};
 pub(crate) use self::description::{ACK_LATENCY, describe, latency_name};
-pub(crate) use self::full_load::FullLoad;
+pub(crate) use self::full_load::{FullLoad, imitate_expiry};
+pub(crate) use self::late_events::LateEvents;
 pub(crate) use self::length::{
     MAX_SIM_LENGTH, ending_at, has_given_length, lacks_length, lasting, length, restart_flags,
     saturated_for, seconds, stretched, timed,
@@ -61,6 +63,10 @@ pub(crate) fn has_steady_load(scenario: &Spec) -> bool {
     };
     config.publishers.iter().all(is_steady)
         && count::ending_early(scenario).is_empty()
+        && config
+            .probes
+            .iter()
+            .all(|probe| probe.start.0 == Time::ZERO)
         && config
             .consumers
             .iter()
@@ -136,9 +142,22 @@ pub(crate) fn with_longer_round_trip(scenario: &Spec, extra: Time, live: bool) -
 }
 
 pub(crate) fn mean_payload(group: &Publishers) -> f64 {
+    payload_moment(group, 1)
+}
+
+pub(crate) fn payload_variance(group: &Publishers) -> f64 {
+    (payload_moment(group, 2) - mean_payload(group).powi(2)).max(0.0)
+}
+
+/// The mean of the payload's size to this power.
+fn payload_moment(group: &Publishers, power: i32) -> f64 {
     match &group.payload {
-        PayloadSize::Fixed(size) => size.0 as f64,
-        PayloadSize::Range(range) => f64::midpoint(range.min.0 as f64, range.max.0 as f64),
+        PayloadSize::Fixed(size) => (size.0 as f64).powi(power),
+        PayloadSize::Range(range) => {
+            let [min, max] = [range.min.0 as f64, range.max.0 as f64];
+            let terms = (0..=power).map(|term| min.powi(term) * max.powi(power - term));
+            terms.sum::<f64>() / f64::from(power + 1)
+        }
         PayloadSize::Spread(spread) => {
             let normal = Normal::standard();
             let median = spread.median.0 as f64;
@@ -146,17 +165,18 @@ pub(crate) fn mean_payload(group: &Publishers) -> f64 {
             // Samples outside the bounds are clamped.
             let bounds = [spread.min, group.largest_payload()].map(|bound| bound.0.max(1) as f64);
             let [low, high] = bounds.map(|bound| (bound / median).ln() / sigma);
-            let inside = normal.cdf(high - sigma) - normal.cdf(low - sigma);
-            bounds[0] * normal.cdf(low)
-                + median * (sigma * sigma / 2.0).exp() * inside
-                + bounds[1] * normal.sf(high)
+            let shift = f64::from(power) * sigma;
+            let inside = normal.cdf(high - shift) - normal.cdf(low - shift);
+            bounds[0].powi(power) * normal.cdf(low)
+                + median.powi(power) * (shift * shift / 2.0).exp() * inside
+                + bounds[1].powi(power) * normal.sf(high)
         }
         PayloadSize::Weighted(sizes) => {
-            let bytes: f64 = sizes
+            let total: f64 = sizes
                 .iter()
-                .map(|one| one.size.0 as f64 * f64::from(one.weight))
+                .map(|one| (one.size.0 as f64).powi(power) * f64::from(one.weight))
                 .sum();
-            bytes / sizes.iter().map(|one| f64::from(one.weight)).sum::<f64>()
+            total / sizes.iter().map(|one| f64::from(one.weight)).sum::<f64>()
         }
     }
 }
