@@ -174,10 +174,10 @@ pub(super) fn run(
             .get(1)
             .filter(|(_, other)| other.not_carried_weight <= regret.not_carried_weight);
         let second: Vec<_> = second.into_iter().map(|(second, _)| *second).collect();
-        if rivals.is_empty() && !matrix.measure(evaluator, matrix.columns(&second), repeats)? {
-            if best.window().is_none() || matrix.confirm(evaluator, best)? {
-                return recheck_regressions(evaluator, matrix, best);
-            }
+        let is_settled =
+            rivals.is_empty() && !matrix.measure(evaluator, matrix.columns(&second), repeats)?;
+        if is_settled && (best.window().is_none() || matrix.confirm(evaluator, best)?) {
+            return recheck_regressions(evaluator, matrix, best);
         }
     }
 }
