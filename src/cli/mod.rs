@@ -52,7 +52,7 @@ use tidegate_scenario::redact_urls;
 
 const ABOUT: &str = "\
 tidegate answers three questions about NATS JetStream batch publishing (ADR-50): which flow and
-outstanding-ack settings to use, why a publisher stalled, and how much load a cluster sustains.
+outstanding-ack settings to use, why a publisher stalled, and which cluster to deploy.
 The same scenarios run in a deterministic simulator and against real servers.";
 
 const EXAMPLES: &str = "\

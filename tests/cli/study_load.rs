@@ -357,6 +357,14 @@ fn expiry_keeps_a_stream_from_filling() {
 }
 
 #[test]
+fn a_short_load_needs_headroom_too() {
+    // The largest window carries 14.4k msg/s.
+    for (rate, code) in [("11k", 0), ("13k", 1)] {
+        run(&Sandbox::new(), &format!("tune --rate {rate} --rtt 100ms")).expect(code);
+    }
+}
+
+#[test]
 fn losing_messages_does_not_win_the_ranking() {
     let load = "--publishers 2 --rate 300 --rtt 4ms --replicas 3 --storage memory --duration 20s --set gap=ok";
     let tuned = json(&Sandbox::new(), &format!("tune {load} {KILL}"), 0);

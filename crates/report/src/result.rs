@@ -237,7 +237,7 @@ pub struct Violation {
     pub judge: String,
     /// The clause that it checks.
     pub clause: String,
-    /// A stable identifier of the cause. Empty in older results.
+    /// A stable identifier of the cause. Empty if the file does not record it.
     #[serde(default)]
     pub cause: String,
     /// Time since the start of the run.
@@ -262,7 +262,7 @@ pub struct Stall {
     pub at_ns: u64,
     /// The event that would have released it.
     pub release: String,
-    /// A stable identifier of the cause. Empty in older results.
+    /// A stable identifier of the cause. Empty if the file does not record it.
     #[serde(default)]
     pub cause: String,
     /// The cause in one sentence.

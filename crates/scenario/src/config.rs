@@ -21,7 +21,7 @@ pub const SOAK_FROM: Time = Time::from_secs(600);
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Settings")]
 pub struct Config {
-    /// The format version. Format 1 has other defaults, and its simulated behaviour never changes.
+    /// The format version. Format 1 has other defaults, fault behaviour and judges.
     #[schemars(range(min = 1, max = 2))]
     #[serde(default = "latest_format")]
     pub format: u32,

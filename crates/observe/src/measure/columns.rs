@@ -23,7 +23,7 @@ pub struct Series {
     pub acknowledged: Vec<u64>,
     /// The size of those messages in bytes.
     pub acknowledged_bytes: Vec<u64>,
-    /// Messages stored. Empty without server-side events, and in older results.
+    /// Messages stored. Empty without server-side events, or if the file does not record it.
     #[serde(default)]
     pub stored: Vec<u64>,
     /// Gaps seen.
@@ -32,7 +32,7 @@ pub struct Series {
     pub missing: Vec<u64>,
     /// Errors seen.
     pub errors: Vec<u64>,
-    /// Pings sent. Empty in results of earlier versions.
+    /// Pings sent. Empty if the file does not record it.
     #[serde(default)]
     pub pings: Vec<u64>,
     /// Mean number of messages in flight.
@@ -43,7 +43,7 @@ pub struct Series {
     pub blocked_mean: Vec<f64>,
     /// Ack latency, bucketed by the time of the ack.
     pub ack_latency_ns: LatencySeries,
-    /// Response time, bucketed likewise. Empty in older results.
+    /// Response time, bucketed likewise. Empty if the file does not record it.
     #[serde(default)]
     pub response_time_ns: LatencySeries,
     /// API probe outcomes, by operation. Empty if no request completed or timed out, and in older
@@ -77,7 +77,7 @@ pub struct LatencySeries {
     /// Maximum.
     pub max: Vec<Option<u64>>,
     /// Each bucket's HdrHistogram with two significant digits: uncompressed V2 encoding in base64.
-    /// Empty in older results.
+    /// Empty if the file does not record it.
     #[serde(default)]
     pub hdr_histogram_v2: Vec<Option<String>>,
 }

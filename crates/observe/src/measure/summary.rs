@@ -299,7 +299,7 @@ pub struct GroupSummary {
     pub fairness: Option<f64>,
     /// How its latencies are measured, if not at the arrival of the ack.
     pub note: Option<String>,
-    /// When the group sent its last message. Null if it sent none, and in older results.
+    /// When the group sent its last message. Null if it sent none, or if the file does not record it.
     #[serde(default)]
     pub last_sent_ns: Option<u64>,
     /// How long after the latest intended start that was: how far behind schedule the group finished.
@@ -321,7 +321,7 @@ pub struct FaultTimes {
     pub servers: Vec<String>,
     /// The last timestamp.
     pub last_ns: u64,
-    /// When a lasting fault ended. Null if it outlasted the run, and in older results.
+    /// When a lasting fault ended. Null if it outlasted the run, or if the file does not record it.
     #[serde(default)]
     pub over_ns: Option<u64>,
 }

@@ -575,9 +575,15 @@ impl Search {
             (margin_has_headroom && one.has_margin == Some(true))
                 || self.is_lightly_loaded(one, Stress::Load, 1.0 + HEADROOM)
         };
-        let fits = self.fitting_factor >= 1.0 + HEADROOM;
-        let is_known = |one: &Candidate| !one.is_denied && (!fits || has_headroom(one));
-        for (setting, _) in self.open_loop_runs(|one| is_due(one) && is_known(one)) {
+        // A short run would pass beyond saturation, because it ends before its backlog is large.
+        let fits = |one: &Candidate| self.ceiling(one, Stress::Load) >= 1.0 + HEADROOM;
+        let is_known = |one: &Candidate| !one.is_denied && (!fits(one) || has_headroom(one));
+        let known = self.candidates.values();
+        let known: Vec<(Setting, bool)> = known
+            .filter(|one| self.is_open_loop() && is_due(one) && is_known(one))
+            .map(|one| (one.setting, fits(one)))
+            .collect();
+        for (setting, fits) in known {
             self.candidates
                 .entry(setting)
                 .and_modify(|one| one.has_headroom = Some(fits));
