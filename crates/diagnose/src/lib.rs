@@ -15,6 +15,7 @@
 //! | `report`, `advice`, `document` | The result, as data and as text |
 
 mod advice;
+mod backlog;
 mod batch;
 mod capture;
 mod client;

@@ -11,6 +11,7 @@ use serde::Serialize;
 use tidegate_core::machine::Time;
 use tidegate_report::text::count;
 
+use crate::backlog::Cadence;
 use crate::capture::{Answer, Capture, Name, Peer, Statement, Topic};
 use crate::incident::{Destination, Incidents, Mark, Suspicion, cause};
 use crate::verdict::{Confidence, MAX_QUOTES, MIN_TIMEOUT, NO_RESPONDERS, PROGRESS};
@@ -67,6 +68,8 @@ pub(crate) struct PublishSummary {
     pub(crate) failures: Vec<Failure>,
     /// Acks that took longer than the timeout.
     pub(crate) late: u64,
+    /// The longest silence of a connection that a backlog followed, if it exceeded the timeout.
+    pub(crate) backlog_after: Option<Time>,
     /// Unanswered, but their publisher did not wait.
     pub(crate) abandoned: u64,
     /// In flight, with no recent ack to show progress.
@@ -105,6 +108,8 @@ struct Connection {
     left: Option<Mark>,
     has_acks: bool,
     has_other_replies: bool,
+    /// Of its acknowledged publishes.
+    cadence: Cadence,
 }
 
 /// The explanation of the latest unanswered publish.
@@ -224,6 +229,10 @@ impl Publishes {
             connection.inbox = Some(subscription);
             connection.has_acks |= matches!(answer, Answer::Stored { .. });
             connection.has_other_replies |= matches!(answer, Answer::Other);
+            if matches!(answer, Answer::Stored { .. }) {
+                let silence = connection.cadence.see(pending.mark, self.timeout);
+                self.summary.backlog_after = self.summary.backlog_after.max(silence);
+            }
         }
         match answer {
             Answer::Stored {

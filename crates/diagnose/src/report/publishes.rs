@@ -50,6 +50,14 @@ pub(super) fn doubts(summary: &PublishSummary, has_batches: bool) -> Vec<String>
         .filter(|(number, _)| *number > 0)
         .map(|(number, text)| format!("{}: {text}", counted(*number)))
         .collect();
+    if let Some(silence) = summary.backlog_after {
+        doubts.push(format!(
+            "The server read nothing from a steady publisher for {}, and then many publishes at once. If the server was \
+             paused or the link was blocked, the client reported timeouts although those messages are stored. Look for a \
+             stopped process, CPU throttling or swapping.",
+            duration(silence.as_nanos())
+        ));
+    }
     if !has_batches {
         doubts.extend(unidentified(summary));
     }
