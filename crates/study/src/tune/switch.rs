@@ -68,6 +68,8 @@ struct Metric {
     estimate: fn(&Figures) -> Option<Estimate>,
     show: fn(f64) -> String,
     higher_is_better: bool,
+    /// A gain needs a better client than most published ones, so it is no reason to switch.
+    depends_on_client: bool,
 }
 
 const METRICS: [Metric; 4] = [
@@ -77,6 +79,7 @@ const METRICS: [Metric; 4] = [
         estimate: |_| None,
         show: rate,
         higher_is_better: true,
+        depends_on_client: false,
     },
     Metric {
         name: "p99",
@@ -84,6 +87,7 @@ const METRICS: [Metric; 4] = [
         estimate: |figures| figures.p99_estimate,
         show: nanoseconds,
         higher_is_better: false,
+        depends_on_client: false,
     },
     Metric {
         name: "server CPU per message",
@@ -91,6 +95,7 @@ const METRICS: [Metric; 4] = [
         estimate: |_| None,
         show: nanoseconds,
         higher_is_better: false,
+        depends_on_client: false,
     },
     Metric {
         name: "messages in doubt",
@@ -98,6 +103,7 @@ const METRICS: [Metric; 4] = [
         estimate: |_| None,
         show: |messages| count(messages as u64),
         higher_is_better: false,
+        depends_on_client: true,
     },
 ];
 
@@ -219,6 +225,16 @@ impl Switch {
                 rate(best.peak())
             ));
         }
+        if self
+            .after
+            .is_some_and(|after| after.in_doubt_per_leader_change.is_some())
+        {
+            sentences.push(
+                "The messages in doubt are those of an ideal ADR-50 client. Most published clients leave a window per \
+                 publisher in doubt; `tidegate sim --profile NAME` with a leader kill shows what yours does."
+                    .to_owned(),
+            );
+        }
         if self.margin_met == Some(false) {
             sentences.push("No fast-ingest setting has the whole margin.".to_owned());
         }
@@ -248,10 +264,10 @@ impl Switch {
                 metric.name,
                 whole_percent(ratio - 1.0)
             );
-            if (ratio > 1.0) == metric.higher_is_better {
-                gains.push(effect);
-            } else {
+            if (ratio > 1.0) != metric.higher_is_better {
                 costs.push(effect);
+            } else if !metric.depends_on_client {
+                gains.push(effect);
             }
         }
         match (enumerate(&gains), enumerate(&costs)) {
