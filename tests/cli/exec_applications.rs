@@ -124,6 +124,26 @@ fn fallback_must_not_skip() {
 }
 
 #[test]
+fn fallback_is_judged_by_its_replies() {
+    let resumer = require!(RESUMER.as_ref());
+    let simulate = |scenario: &str, words: &str| {
+        let command = format!("{resumer} fallback {words}");
+        let arguments = ["sim", scenario, "--json", PATIENT, "--exec", &command];
+        Sandbox::new().run(&arguments).document()
+    };
+    assert!(causes(&simulate(LOSES_MESSAGE_8, "again")).contains(&REPEATED));
+    // The stream has no leader while the program falls back.
+    let leaderless = "toml:format = 2\nserver.all_repaired = true\nstream.replicas = 3\n\
+                      faults = [{ action = 'kill', role = 'leader', after = 'flow-ack', nth = 3, until = '30s' }]\n\
+                      [[publishers]]";
+    assert!(causes(&simulate(leaderless, "careless")).contains(&SKIPPED));
+    let honest = simulate(leaderless, "");
+    for wrong in [SKIPPED, "publisher-panicked"] {
+        assert!(!causes(&honest).contains(&wrong), "{honest}");
+    }
+}
+
+#[test]
 fn equal_payloads_are_compared_in_order() {
     let resumer = require!(RESUMER.as_ref());
     for words in ["equal skip", "equal fallback skip"] {

@@ -5,6 +5,8 @@
 //   report    exit with 1
 //   swallow   exit with 0
 //   fallback  publish the rest without a batch
+//   careless  ignore the errors of `fallback`
+//   again     with `fallback`, resend the whole batch without IDs
 //   later     send the rest of that batch after all others
 //   skip      leave out one message; also with `fallback`
 //   equal     the payloads recur, and have no IDs
@@ -17,7 +19,7 @@ import { connect } from "@nats-io/transport-node";
 const has = (word) => process.argv.includes(word);
 const subject = process.env.TIDEGATE_SUBJECT;
 const payload = (index) => String(has("equal") ? index % 3 : index);
-const id = (index) => (has("equal") ? {} : { msgID: `message-${index}` });
+const id = (index) => (has("equal") || has("again") ? {} : { msgID: `message-${index}` });
 const connection = await connect({ servers: process.env.NATS_URL, maxReconnectAttempts: -1 });
 
 /** Returns how many of the messages are known to be stored. */
@@ -55,8 +57,9 @@ for (let failures = 0; pending.length > 0; ) {
   if (has("report") || has("swallow")) break;
   const start = has("skip") ? next + 1 : next;
   if (has("fallback")) {
-    for (let index = start; index < to; index++) {
-      await jetstream(connection).publish(subject, payload(index), id(index));
+    for (let index = has("again") ? from : start; index < to; index++) {
+      const published = jetstream(connection).publish(subject, payload(index), id(index));
+      await (has("careless") ? published.catch(() => {}) : published);
     }
   } else if (has("later")) pending.push([start, to]);
   else pending.unshift([start, to]);

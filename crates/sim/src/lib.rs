@@ -12,6 +12,7 @@ mod host;
 mod labels;
 mod leak;
 mod model;
+mod plain_traffic;
 mod probes;
 pub mod program;
 mod run;

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::batch::Batch;
 use self::retries::Identity;
 pub(crate) use self::retries::identity_of;
+use crate::plain_traffic::PlainTraffic;
 use crate::program::CallResult;
 use crate::wire::backend::Mark;
 use tidegate_core::machine::Time;
@@ -34,8 +35,8 @@ pub(crate) struct AtomicTraffic {
     active: BTreeSet<usize>,
     /// The batch and sequence of each frame that awaits a reply, by its reply subject.
     requests: BTreeMap<Token, (usize, BatchSequence)>,
-    /// The messages that were published in another way, whose fate is not followed, each with the batch before it.
-    unbatched: BTreeMap<Identity, BatchNumber>,
+    /// The messages that were published in another way, each with the batch before it.
+    unbatched: PlainTraffic<(Identity, BatchNumber)>,
     connection: Connection,
 }
 
@@ -61,7 +62,7 @@ impl AtomicTraffic {
             by_id: BTreeMap::new(),
             active: BTreeSet::new(),
             requests: BTreeMap::new(),
-            unbatched: BTreeMap::new(),
+            unbatched: PlainTraffic::new(),
             connection: Connection::Up,
         }
     }
@@ -135,11 +136,12 @@ impl AtomicTraffic {
         if let Some(reply) = &publish.reply {
             self.requests.remove(reply);
         }
-        self.unbatched.insert(identity_of(publish), latest);
+        self.unbatched.sent(publish, (identity_of(publish), latest));
     }
 
     /// The event for a message that is about to reach the program, if it answers a frame of a batch.
     pub(crate) fn received(&mut self, now: Mark, message: &Message) -> Option<Event> {
+        self.unbatched.received(message);
         let &(index, sequence) = self.requests.get(&message.subject)?;
         let reply = read_atomic_reply(message)?;
         // Some clients use one reply subject for a whole batch.

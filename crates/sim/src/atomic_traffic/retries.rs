@@ -100,10 +100,11 @@ impl AtomicTraffic {
     }
 
     fn ignored_failure(&self, stored: &[&Batch]) -> Option<Violation> {
+        let unbatched = self.unbatched.iter().filter(|(_, fate)| !fate.has_failed());
         let present: BTreeSet<Identity> = stored
             .iter()
             .flat_map(|batch| &batch.messages)
-            .chain(self.unbatched.keys())
+            .chain(unbatched.map(|((identity, _), _)| identity))
             .copied()
             .collect();
         let last_stored = stored.last().map(|batch| batch.number);
@@ -174,11 +175,13 @@ impl AtomicTraffic {
         if !recurring.is_empty() {
             return None;
         }
+        let unbatched = self.unbatched.iter().filter(|(_, fate)| !fate.has_failed());
+        let unbatched: BTreeMap<Identity, BatchNumber> = unbatched.map(|(it, _)| *it).collect();
         let mut in_doubt = stored.iter().filter(|batch| has_failed(batch));
         in_doubt.find_map(|batch| {
             let is_resent = |message: &&Identity| {
                 let is_in_later_batch = last_copy[message].number > batch.number;
-                is_in_later_batch || self.unbatched.get(message) >= Some(&batch.number)
+                is_in_later_batch || unbatched.get(message) >= Some(&batch.number)
             };
             let without_id = batch.messages.iter().filter(|message| !message.has_id);
             let resent = without_id.filter(is_resent).count();

@@ -396,7 +396,9 @@ impl Batch {
             return false;
         }
         self.ending.is_some_and(|ending| match ending.outcome {
-            Outcome::Committed | Outcome::Abandoned | Outcome::Interrupted => false,
+            Outcome::Abandoned | Outcome::Interrupted => false,
+            // Its count may show that it was cut short.
+            Outcome::Committed => self.failure().is_some(),
             Outcome::TimedOut => {
                 ending.evidence > Evidence::Exit || ending.waited >= lower_bound(ack_timeout)
             }

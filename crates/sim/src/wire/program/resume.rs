@@ -8,17 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::alignment;
 use crate::atomic_traffic::identity_of;
+use crate::plain_traffic::{FIRST_API_ERROR, Fate, PlainTraffic};
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Observer};
 use tidegate_model::nats::error_code::ErrorCode;
-use tidegate_model::nats::wire::Publish;
+use tidegate_model::nats::wire::{Message, Publish};
 use tidegate_observe::judge::cause;
 
 /// A message's batch and its sequence in it.
 pub(super) type Position = (BatchNumber, u64);
-
-/// JetStream's error codes start here. Lower codes are statuses, such as 503.
-const FIRST_API_ERROR: u16 = 10_000;
 
 const EQUAL_MESSAGES: &str = "skipped messages cannot be ruled out, because a failed batch lost messages that are \
                               equal to others; give each message a Nats-Msg-Id";
@@ -66,8 +64,8 @@ pub(super) struct Mistake {
 #[derive(Default)]
 pub(super) struct Messages {
     sent: BTreeMap<Position, Sent>,
-    /// Those outside batches, whose fate is not followed.
-    unbatched: Vec<Unbatched>,
+    /// Those outside batches.
+    unbatched: PlainTraffic<Unbatched>,
 }
 
 #[derive(Clone, Copy)]
@@ -104,10 +102,30 @@ impl Messages {
     /// Records a message outside a batch.
     pub(super) fn record_unbatched(&mut self, publish: &Publish, is_for_stream: bool) {
         let sent = self.next(publish);
-        self.unbatched.push(Unbatched {
+        let record = Unbatched {
             sent,
             is_for_stream,
-        });
+        };
+        self.unbatched.sent(publish, record);
+    }
+
+    /// Records a message that may answer one outside a batch.
+    pub(super) fn record_reply(&mut self, message: &Message) {
+        self.unbatched.received(message);
+    }
+
+    /// Whether the program's last message to the stream was outside a batch, and failed.
+    pub(super) fn has_failed_fallback(&self) -> bool {
+        let last_batched = self.sent.values().map(|sent| sent.order).max();
+        let last = self.unbatched.iter().rfind(|(it, _)| it.is_for_stream);
+        last.is_some_and(|(it, fate)| fate.has_failed() && Some(it.sent.order) > last_batched)
+    }
+
+    /// The messages outside batches that were stored or rejected, or that asked for no reply.
+    fn settled_unbatched(&self) -> impl Iterator<Item = &Unbatched> {
+        let settled = self.unbatched.iter();
+        let settled = settled.filter(|(_, fate)| *fate != Fate::Unconfirmed);
+        settled.map(|(message, _)| message)
     }
 
     fn next(&self, publish: &Publish) -> Sent {
@@ -173,7 +191,7 @@ impl Messages {
     ) {
         let copies = self.copies(contents);
         let mut fallbacks: BTreeMap<u64, usize> = BTreeMap::new();
-        for message in &self.unbatched {
+        for message in self.settled_unbatched() {
             *fallbacks.entry(message.sent.identity).or_default() += 1;
         }
         let is_ambiguous = |sent: &Sent| {
@@ -190,8 +208,16 @@ impl Messages {
             }
             let missing = missing(&lost, &copies, index > 0);
             let message = if let Some(first) = missing.first() {
+                let mut unbatched = self.unbatched.iter();
+                let is_unconfirmed =
+                    unbatched.any(|(it, fate)| it.is_for_stream && fate == Fate::Unconfirmed);
+                let lacks = if is_unconfirmed {
+                    "has not confirmed"
+                } else {
+                    "lacks"
+                };
                 format!(
-                    "the program exited with 0, but the stream lacks {} of a failed batch's messages, starting with \
+                    "the program exited with 0, but the stream {lacks} {} of a failed batch's messages, starting with \
                      message {first}; the server had acknowledged {}",
                     missing.len(),
                     batch.acknowledged
@@ -231,7 +257,7 @@ impl Messages {
     fn copies(&self, contents: &Contents) -> Copies {
         let settled = self.sent.iter();
         let settled = settled.filter(|(position, _)| contents.has_settled(**position));
-        let unbatched = self.unbatched.iter().map(|message| &message.sent);
+        let unbatched = self.settled_unbatched().map(|message| &message.sent);
         let mut copies = Copies::new();
         for sent in settled.map(|(_, sent)| sent).chain(unbatched) {
             copies.entry(sent.identity).or_default().push(sent.order);
@@ -270,7 +296,8 @@ impl Messages {
     fn attempts_after(&self, batch: &FailedBatch) -> Vec<Attempt> {
         let end = self.end_of(batch.number);
         let batched = self.sent.iter().map(|(at, sent)| (sent, Some(*at)));
-        let unbatched = self.unbatched.iter().filter(|it| it.is_for_stream);
+        let unbatched = self.unbatched.iter().map(|(message, _)| message);
+        let unbatched = unbatched.filter(|message| message.is_for_stream);
         let mut later: Vec<_> = batched
             .chain(unbatched.map(|message| (&message.sent, None)))
             .filter(|(sent, _)| Some(sent.order) > end)
@@ -309,7 +336,12 @@ impl Messages {
         let stored_batches: BTreeSet<_> = last_stored.values().map(|(_, at)| at.0).collect();
         let starts = stored_batches.iter();
         let last_start = starts.filter_map(|batch| Some(self.of(*batch).next()?.1.order));
-        let last_start = last_start.max();
+        let unbatched = self.unbatched.iter();
+        let stored_singly = unbatched.filter(|(_, fate)| *fate == Fate::Stored);
+        let stored_singly: BTreeMap<u64, usize> = stored_singly
+            .map(|(message, _)| (message.sent.identity, message.sent.order))
+            .collect();
+        let last_start = last_start.chain(stored_singly.values().copied()).max();
         failed.iter().find_map(|batch| {
             let end = self.end_of(batch.number);
             // Concurrent batches do not resume each other.
@@ -317,8 +349,8 @@ impl Messages {
                 return None;
             }
             let is_stored_again = |sent: &Sent| {
-                let last = last_stored.get(&sent.identity);
-                last.is_some_and(|(order, _)| Some(*order) > end)
+                let in_batch = last_stored.get(&sent.identity).map(|(order, _)| order);
+                in_batch.max(stored_singly.get(&sent.identity)).copied() > end
             };
             let repeated: Vec<u64> = self
                 .of(batch.number)

@@ -292,6 +292,7 @@ impl Traffic {
             return;
         };
         let Some((index, frame)) = self.reply_in(message) else {
+            self.messages.record_reply(message);
             // The batch ends after the event of its last reply.
             let after = self.context.mark().next();
             let event = self.atomic.received(after, message);
@@ -419,7 +420,10 @@ impl Traffic {
                 self.ack_timeout
             };
             let mut batches = self.batches.iter();
-            batches.any(|batch| batch.explains_failure(timeout)) || self.atomic.explains_failure()
+            let has_failure = batches.clone().any(|batch| batch.failure().is_some());
+            batches.any(|batch| batch.explains_failure(timeout))
+                || (has_failure && self.messages.has_failed_fallback())
+                || self.atomic.explains_failure()
         };
         let crash = match state {
             State::Failed(why) if !is_explained(&why) => Some(why),
