@@ -23,7 +23,7 @@ fn documented_examples_are_valid() {
             }
             top if top.starts_with("format") => format!("{top}[[publishers]]\n"),
             sections if sections.contains("[[publishers]]") => format!("{head}{sections}"),
-            stream if stream.starts_with("[stream]") => {
+            stream if stream.starts_with("[stream]") && stream.contains("orders.") => {
                 format!("{head}{stream}[[publishers]]\nsubject = \"orders.a\"\n")
             }
             sections if sections.starts_with('[') => format!("{head}{sections}[[publishers]]\n"),

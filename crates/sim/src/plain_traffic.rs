@@ -14,8 +14,9 @@ pub(crate) const FIRST_API_ERROR: u16 = 10_000;
 pub(crate) enum Fate {
     /// It asked for no reply.
     Unknown,
-    /// It got no reply, or a status such as 503.
-    Unconfirmed,
+    Unanswered,
+    /// It got a status such as 503, and so reached no stream.
+    Undelivered,
     Stored,
     Duplicate,
     /// The stream answered with an error.
@@ -24,7 +25,12 @@ pub(crate) enum Fate {
 
 impl Fate {
     pub(crate) const fn has_failed(self) -> bool {
-        matches!(self, Self::Unconfirmed | Self::Rejected)
+        matches!(self, Self::Unanswered | Self::Undelivered | Self::Rejected)
+    }
+
+    /// Whether it asked for a reply, and no stream gave one.
+    pub(crate) const fn is_unconfirmed(self) -> bool {
+        matches!(self, Self::Unanswered | Self::Undelivered)
     }
 }
 
@@ -53,7 +59,7 @@ impl<T> PlainTraffic<T> {
         let fate = match &publish.reply {
             Some(reply) => {
                 self.requests.insert(reply.clone(), self.publishes.len());
-                Fate::Unconfirmed
+                Fate::Unanswered
             }
             None => Fate::Unknown,
         };
@@ -70,7 +76,7 @@ impl<T> PlainTraffic<T> {
             Some(AtomicReply::PubAck(ack)) if ack.duplicate => Fate::Duplicate,
             Some(AtomicReply::PubAck(_)) => Fate::Stored,
             Some(AtomicReply::Refused(code)) if code >= FIRST_API_ERROR => Fate::Rejected,
-            Some(AtomicReply::Refused(_) | AtomicReply::Status(_)) => Fate::Unconfirmed,
+            Some(AtomicReply::Refused(_) | AtomicReply::Status(_)) => Fate::Undelivered,
             Some(AtomicReply::Empty) | None => Fate::Unknown,
         };
     }

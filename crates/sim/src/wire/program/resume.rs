@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::alignment;
+use super::batch::SHORTEST_TIMEOUT;
 use crate::atomic_traffic::identity_of;
 use crate::plain_traffic::{FIRST_API_ERROR, Fate, PlainTraffic};
 use tidegate_core::machine::Time;
@@ -80,6 +81,7 @@ struct Unbatched {
     sent: Sent,
     /// It went to the stream of the latest batch.
     is_for_stream: bool,
+    at: Time,
 }
 
 /// A batch, or consecutive messages outside batches.
@@ -100,11 +102,12 @@ impl Messages {
     }
 
     /// Records a message outside a batch.
-    pub(super) fn record_unbatched(&mut self, publish: &Publish, is_for_stream: bool) {
+    pub(super) fn record_unbatched(&mut self, publish: &Publish, is_for_stream: bool, at: Time) {
         let sent = self.next(publish);
         let record = Unbatched {
             sent,
             is_for_stream,
+            at,
         };
         self.unbatched.sent(publish, record);
     }
@@ -114,17 +117,20 @@ impl Messages {
         self.unbatched.received(message);
     }
 
-    /// Whether the program's last message to the stream was outside a batch, and failed.
-    pub(super) fn has_failed_fallback(&self) -> bool {
+    /// Whether the program's last message to the stream was outside a batch, and has failed or timed out by `now`.
+    pub(super) fn has_failed_fallback(&self, now: Time) -> bool {
         let last_batched = self.sent.values().map(|sent| sent.order).max();
         let last = self.unbatched.iter().rfind(|(it, _)| it.is_for_stream);
-        last.is_some_and(|(it, fate)| fate.has_failed() && Some(it.sent.order) > last_batched)
+        last.is_some_and(|(message, fate)| {
+            let is_pending = fate == Fate::Unanswered && now.since(message.at) < SHORTEST_TIMEOUT;
+            fate.has_failed() && !is_pending && Some(message.sent.order) > last_batched
+        })
     }
 
     /// The messages outside batches that were stored or rejected, or that asked for no reply.
     fn settled_unbatched(&self) -> impl Iterator<Item = &Unbatched> {
         let settled = self.unbatched.iter();
-        let settled = settled.filter(|(_, fate)| *fate != Fate::Unconfirmed);
+        let settled = settled.filter(|(_, fate)| !fate.is_unconfirmed());
         settled.map(|(message, _)| message)
     }
 
@@ -210,7 +216,7 @@ impl Messages {
             let message = if let Some(first) = missing.first() {
                 let mut unbatched = self.unbatched.iter();
                 let is_unconfirmed =
-                    unbatched.any(|(it, fate)| it.is_for_stream && fate == Fate::Unconfirmed);
+                    unbatched.any(|(it, fate)| it.is_for_stream && fate.is_unconfirmed());
                 let lacks = if is_unconfirmed {
                     "has not confirmed"
                 } else {

@@ -141,7 +141,8 @@ impl Traffic {
             Parsed::Fast(reply) => reply,
             Parsed::NotFast => {
                 let is_for_stream = self.is_for_stream(&publish.subject);
-                self.messages.record_unbatched(publish, is_for_stream);
+                let at = self.context.mark().at;
+                self.messages.record_unbatched(publish, is_for_stream, at);
                 self.published_without_batch(&publish.subject);
                 return None;
             }
@@ -422,7 +423,7 @@ impl Traffic {
             let mut batches = self.batches.iter();
             let has_failure = batches.clone().any(|batch| batch.failure().is_some());
             batches.any(|batch| batch.explains_failure(timeout))
-                || (has_failure && self.messages.has_failed_fallback())
+                || (has_failure && self.messages.has_failed_fallback(moment.mark.at))
                 || self.atomic.explains_failure()
         };
         let crash = match state {
