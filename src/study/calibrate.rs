@@ -105,7 +105,7 @@ impl CalibrateOptions<'_> {
     }
 }
 
-/// Saturates real servers for about four minutes, and fits the simulator's costs to the results. Local servers
+/// Saturates real servers for about five minutes, and fits the simulator's costs to the results. Local servers
 /// are stopped before the fit.
 ///
 /// ```no_run

@@ -25,7 +25,7 @@ Examples:
   tidegate calibrate --local 3 --rescale cluster.toml --out today.toml
   tidegate tune --publishers 40 --rtt 8ms --calibration cluster.toml
 
-Saturates the servers with one-second runs for about four minutes, on temporary streams, and then
+Saturates the servers with one-second runs for about five minutes, on temporary streams, and then
 fits the simulator's costs to the results. The servers and this machine should be otherwise idle.
 
 Exits with 1, and writes no calibration, if the runs scatter by more than 25 %, the machine's speed
@@ -53,7 +53,7 @@ pub(in crate::cli) struct CalibrateArguments {
     /// Folder for the report, charts and data [default: results/calibration; none with --json]
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     report: Option<PathBuf>,
-    /// Live runs of each setting [default: 6, or as many as fit into four minutes]
+    /// Live runs of each setting [default: 6, or as many as fit into five minutes]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=100))]
     repeats: Option<u8>,
     /// Cores of each server's host [default: this machine's for local servers, otherwise estimated]

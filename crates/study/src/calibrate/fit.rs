@@ -1,13 +1,12 @@
 //! Fits the parameters by least squares, with the simulator as the model function.
 //!
 //! Simulations are noisy, and an optimiser that rejects uphill steps stops at the first lucky one. So
-//! Levenberg-Marquardt solves a linearisation instead, every step is taken, and the last steps average over seeds.
+//! Levenberg-Marquardt solves a [`Surrogate`] instead, every step is taken, and the last steps average over seeds.
 //! Parameters and metrics are taken as logarithms, so costs stay positive and errors are relative.
 //!
 //! Measurements do not determine every cost. The fit is therefore repeated from displaced starting values, on resampled
 //! runs. What these alternatives still disagree on is the calibration's uncertainty.
 
-use rmpfit::{MPFitter, MPResult};
 use tidegate_core::machine::Time;
 use tidegate_core::seed::Seed;
 use tidegate_scenario::{Spec, Uncertainty};
@@ -18,7 +17,11 @@ use super::measure::{
     Measurements, Metric, Observation, P50, P99, THROUGHPUT, median,
 };
 use super::parameters::{Entry, Parameter, deployment, inherited};
+use super::surrogate::{Deviation, Prior, Surrogate};
 use crate::{Evaluator, Forecast, StudyError, Trial};
+
+/// Throughput as a time, which grows with the costs as the other metrics do.
+const TIME_PER_MESSAGE: Metric = |figures| THROUGHPUT(figures).recip();
 
 /// The weight of each metric in a case. Latency scatters more than throughput, and in a closed loop p50 mostly repeats
 /// it. CPU time says little about costs while cores are idle, because runtimes then spin. A profile
@@ -27,7 +30,7 @@ fn weights(case: &Case, servers: u8) -> [(Metric, f64); 9] {
     let cpu = if case.is_closed_loop() { 0.7 } else { 0.0 };
     let all_replicate = servers > 1 && case.replicas == servers;
     [
-        (THROUGHPUT, 1.0),
+        (TIME_PER_MESSAGE, 1.0),
         (P50, 0.25),
         (P99, 0.35),
         (GENERATOR_CPU, cpu),
@@ -42,10 +45,8 @@ fn weights(case: &Case, servers: u8) -> [(Metric, f64); 9] {
 /// The pull towards the starting values. It decides between costs that the measurements cannot separate, and
 /// follows their scatter within these bounds.
 const PRIOR: (f64, f64) = (0.02, 0.1);
-/// Larger errors count less than quadratically (pseudo-Huber loss), so that one outlier cannot bend the fit.
-const OUTLIER: f64 = 0.25;
-/// The finite difference of each linearisation. It must exceed the noise, and alternates to cancel curvature.
-const DIFFERENCES: [f64; 3] = [0.35, -0.35, 0.35];
+/// How often the slopes are measured. They change when another resource becomes the limit of a case.
+const LINEARISATIONS: usize = 3;
 /// The share of each step that is taken after a linearisation, and then at the end.
 const GAINS: [f64; 3] = [1.0; 3];
 const FINAL_GAINS: [f64; 14] = [
@@ -55,9 +56,6 @@ const FINAL_GAINS: [f64; 14] = [
 const ALTERNATIVES: usize = 6;
 const DISPLACEMENT: f64 = 0.55;
 const ALTERNATIVE_GAINS: [f64; 4] = [1.0, 1.0, 0.7, 0.4];
-/// A penalty on the length of a step, and a limit, which keep it where the linearisation holds.
-const DAMPING: f64 = 0.1;
-const MAX_STEP: f64 = 0.5;
 /// A case is simulated for half of its live length if that covers this many round trips.
 const MIN_ROUND_TRIPS: f64 = 40.0;
 const SCALING_PASSES: usize = 3;
@@ -99,28 +97,25 @@ pub(super) fn fit(
     let mut problem = Problem::new(evaluator, measurements)?;
     let count = problem.parameters.len();
     let evaluations =
-        DIFFERENCES.len() * (count + GAINS.len()) + ALTERNATIVES * ALTERNATIVE_GAINS.len();
+        LINEARISATIONS * (count + GAINS.len()) + ALTERNATIVES * ALTERNATIVE_GAINS.len();
     problem.announce(evaluations);
     let mut offsets = vec![0.0; count];
     problem.scale(&offsets)?;
     if measurements.hosts.cores.is_none() {
         problem.choose_cores(&offsets)?;
     }
-    let mut jacobian: Vec<Vec<f64>> = Vec::new();
-    for difference in DIFFERENCES {
-        let mut latest = problem.jacobian(&offsets, difference)?;
-        for (new, old) in latest.iter_mut().flatten().zip(jacobian.iter().flatten()) {
-            *new = new.midpoint(*old);
-        }
-        jacobian = latest;
-        problem.descend(&mut offsets, &jacobian, &GAINS)?;
+    let probes = problem.parameters.iter().map(|one| one.probe());
+    let mut surrogate = Surrogate::new(probes.collect());
+    for _ in 0..LINEARISATIONS {
+        surrogate.update(&offsets, |offsets| problem.deviations(offsets))?;
+        problem.descend(&mut offsets, &surrogate, &GAINS)?;
     }
     // Short runs are noisier, and their percentiles differ, so the last steps simulate exactly what was measured.
     let measured = scenarios(problem.evaluator.scenario, measurements, |_| false)?;
     let shortened = std::mem::replace(&mut problem.scenarios, measured);
-    problem.descend(&mut offsets, &jacobian, &FINAL_GAINS)?;
+    problem.descend(&mut offsets, &surrogate, &FINAL_GAINS)?;
     problem.scenarios = shortened;
-    let uncertainty = problem.uncertainty(&offsets, &jacobian)?;
+    let uncertainty = problem.uncertainty(&offsets, &surrogate)?;
     Ok(problem.conclude(&offsets, uncertainty))
 }
 
@@ -215,7 +210,7 @@ impl<'p, 'l> Problem<'p, 'l> {
     fn uncertainty(
         &mut self,
         fitted: &[f64],
-        jacobian: &[Vec<f64>],
+        surrogate: &Surrogate,
     ) -> Result<Uncertainty, StudyError> {
         let drift = self.measurements.drift().unwrap_or(0.0).ln_1p() / 2.0;
         let mut uncertainty = Uncertainty::new();
@@ -248,7 +243,7 @@ impl<'p, 'l> Problem<'p, 'l> {
                 .zip(&self.centre)
                 .map(|(a, b)| a + b)
                 .collect();
-            self.descend(&mut offsets, jacobian, &ALTERNATIVE_GAINS)?;
+            self.descend(&mut offsets, surrogate, &ALTERNATIVE_GAINS)?;
             for ((offset, fitted), one) in offsets.iter().zip(fitted).zip(&self.parameters) {
                 let drifted = if one.is_cost() { side * drift } else { 0.0 };
                 let factors = uncertainty.entry(one.key.to_owned()).or_default();
@@ -318,9 +313,9 @@ impl<'p, 'l> Problem<'p, 'l> {
             (self.cores, self.slowdown) = (cores, slowdown);
             self.scale(origin)?;
             let loss: f64 = self
-                .residuals(origin)?
+                .deviations(origin)?
                 .iter()
-                .map(|residual| residual * residual)
+                .map(|deviation| deviation.residual().powi(2))
                 .sum();
             self.evaluated.clear();
             if loss < best.0 {
@@ -331,43 +326,20 @@ impl<'p, 'l> Problem<'p, 'l> {
         Ok(())
     }
 
-    /// The derivatives of the residuals, by parameter.
-    fn jacobian(&mut self, offsets: &[f64], difference: f64) -> Result<Vec<Vec<f64>>, StudyError> {
-        let base = self.residuals(offsets)?;
-        (0..offsets.len())
-            .map(|index| {
-                let mut moved = offsets.to_vec();
-                moved[index] += difference;
-                let pairs = self.residuals(&moved)?.into_iter().zip(&base);
-                Ok(pairs
-                    .map(|(after, before)| (after - before) / difference)
-                    .collect())
-            })
-            .collect()
-    }
-
     /// Takes one step per gain, each from residuals with new seeds.
     fn descend(
         &mut self,
         offsets: &mut [f64],
-        jacobian: &[Vec<f64>],
+        surrogate: &Surrogate,
         gains: &[f64],
     ) -> Result<(), StudyError> {
+        let priors = self.priors();
         for gain in gains {
             self.draw += 1;
             self.evaluated.clear();
-            let mut step = vec![0.0; offsets.len()];
-            Linearisation {
-                residuals: self.residuals(offsets)?,
-                jacobian,
-            }
-            .mpfit(&mut step)
-            .map_err(|error| StudyError::Environment(format!("the fit failed: {error}")))?;
-            let longest = step
-                .iter()
-                .fold(MAX_STEP, |longest, step| step.abs().max(longest));
+            let step = surrogate.step(offsets, &self.deviations(offsets)?, &priors)?;
             for (offset, step) in offsets.iter_mut().zip(step) {
-                *offset += gain * step * MAX_STEP / longest;
+                *offset += gain * step;
             }
         }
         Ok(())
@@ -410,64 +382,32 @@ impl<'p, 'l> Problem<'p, 'l> {
         Ok(figures)
     }
 
-    fn residuals(&mut self, offsets: &[f64]) -> Result<Vec<f64>, StudyError> {
+    fn deviations(&mut self, offsets: &[f64]) -> Result<Vec<Deviation>, StudyError> {
         let simulated = self.simulate(offsets)?;
         let servers = self.measurements.servers();
-        let pairs = simulated.iter().zip(&self.targets);
-        let errors =
-            pairs
-                .zip(&self.measurements.observations)
-                .flat_map(|((simulated, measured), one)| {
-                    weights(&one.case, servers).map(|(metric, weight)| {
-                        let error = (metric(simulated) / metric(measured)).ln();
-                        if !error.is_finite() {
-                            // The metric is unknown in one of the worlds.
-                            return 0.0;
-                        }
-                        let loss = 2.0 * ((error / OUTLIER).hypot(1.0) - 1.0);
-                        weight * OUTLIER * loss.sqrt().copysign(error)
-                    })
-                });
-        let prior = self
+        let mut deviations = Vec::new();
+        for (index, one) in self.measurements.observations.iter().enumerate() {
+            for (metric, weight) in weights(&one.case, servers) {
+                let error = (metric(&simulated[index]) / metric(&self.targets[index])).ln();
+                // A metric may be unknown in one of the worlds.
+                let error = if error.is_finite() { error } else { 0.0 };
+                deviations.push(Deviation { error, weight });
+            }
+        }
+        Ok(deviations)
+    }
+
+    fn priors(&self) -> Vec<Prior> {
+        let pull = self
             .measurements
             .scatter(THROUGHPUT)
             .clamp(PRIOR.0, PRIOR.1);
-        let priors = offsets
-            .iter()
-            .zip(&self.centre)
-            .zip(&self.parameters)
-            .map(|((offset, centre), one)| prior * (offset - centre) / one.uncertainty());
-        Ok(errors.chain(priors).collect())
-    }
-}
-
-/// The residuals as a linear function of the step.
-struct Linearisation<'a> {
-    residuals: Vec<f64>,
-    jacobian: &'a [Vec<f64>],
-}
-
-impl MPFitter for Linearisation<'_> {
-    fn eval(&mut self, step: &[f64], deviates: &mut [f64]) -> MPResult<()> {
-        let predicted = self.residuals.iter().enumerate().map(|(row, residual)| {
-            residual
-                + self
-                    .jacobian
-                    .iter()
-                    .zip(step)
-                    .map(|(column, step)| column[row] * step)
-                    .sum::<f64>()
-        });
-        for (deviate, value) in deviates
-            .iter_mut()
-            .zip(predicted.chain(step.iter().map(|step| DAMPING * step)))
-        {
-            *deviate = value;
-        }
-        Ok(())
-    }
-
-    fn number_of_points(&self) -> usize {
-        self.residuals.len() + self.jacobian.len()
+        let parameters = self.parameters.iter().zip(&self.centre);
+        parameters
+            .map(|(one, &centre)| Prior {
+                centre,
+                weight: pull / one.uncertainty(),
+            })
+            .collect()
     }
 }

@@ -22,7 +22,7 @@ const QUICK_ROUNDS: usize = 2;
 /// The control setting is repeated before every so many cases.
 const CONTROL_INTERVAL: usize = 10;
 /// Unless the user sets the repeats, no round starts that would end after this.
-const BUDGET: Duration = Duration::from_secs(240);
+const BUDGET: Duration = Duration::from_secs(300);
 const MIN_WARM_UP: Time = Time::from_millis(200);
 /// The granted flow doubles once per ack, so it takes this many round trips to settle.
 const WARM_UP_ROUND_TRIPS: f64 = 8.0;

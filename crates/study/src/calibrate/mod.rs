@@ -8,6 +8,7 @@ mod measure;
 mod parameters;
 mod report;
 mod scaling;
+mod surrogate;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

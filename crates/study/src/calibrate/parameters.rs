@@ -113,6 +113,12 @@ impl Parameter {
         self.key.ends_with("_cost")
     }
 
+    /// The share by which the fit raises it to measure its effect. Times grow linearly with a cost, which can therefore
+    /// be doubled, but not with the variation, which also ends at 1.
+    pub(super) fn probe(self) -> f64 {
+        if self.is_share() { 0.4 } else { 1.0 }
+    }
+
     /// How far its logarithm is expected to be from the starting value.
     pub(super) fn uncertainty(self) -> f64 {
         if self.is_latency() || ["cpu.write_cost", CLIENT_RATIO].contains(&self.key) {
