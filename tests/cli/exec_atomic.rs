@@ -178,9 +178,21 @@ fn retries_are_judged_whatever_their_shape() {
         ("singly", LOST_PUB_ACK, &TWICE),
         ("split", LOST_PUB_ACK, &TWICE),
         ("split", LOST_MESSAGE, &NONE),
+        ("singly marker", LOST_PUB_ACK, &TWICE),
+        ("split marker", LOST_PUB_ACK, &TWICE),
+        ("split marker", LOST_MESSAGE, &NONE),
     ] {
         let result = simulate(more, &format!("{ledger} {variant}"));
         assert_eq!(causes(&result), expected, "{variant}");
+    }
+    for (fault, is_doubted) in [(LOST_PUB_ACK, true), (LOST_MESSAGE, false)] {
+        let result = simulate(
+            &format!("batches = 3\n{fault}"),
+            &format!("{ledger} singly constant"),
+        );
+        assert_eq!(causes(&result), NONE);
+        let notes = result["notes"].to_string();
+        assert_eq!(notes.contains("cannot be ruled out"), is_doubted, "{notes}");
     }
     let concurrent = format!("{ledger} concurrent");
     let hunt = [

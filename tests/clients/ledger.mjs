@@ -7,17 +7,23 @@
 //   reuse       give every batch the same IDs
 //   singly      retry without IDs, and without a batch
 //   split       retry without IDs, in two batches
+//
+// A second argument makes messages equal.
+//
+//   marker      start every batch with the same message
+//   constant    give all messages the same payload
 
 import { connect, headers, nuid } from "@nats-io/transport-node";
 
-const variant = process.argv[2];
+const [variant, data] = process.argv.slice(2);
 const subject = process.env.TIDEGATE_SUBJECT;
 const ATTEMPTS = 4;
 const DUPLICATE_ID = 10201;
 const connection = await connect({ servers: process.env.NATS_URL });
 
 function entry(batch, index) {
-  const payload = `${batch}-${index}`;
+  const isEqual = data === "constant" || (data === "marker" && index === 1);
+  const payload = isEqual ? "same" : `${batch}-${index}`;
   const ids = { reuse: String(index), singly: undefined, split: undefined };
   return { payload, id: variant in ids ? ids[variant] : payload };
 }

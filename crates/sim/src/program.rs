@@ -9,6 +9,8 @@ use tidegate_core::seed::Seed;
 use tidegate_model::event::{BatchNumber, PublisherId};
 use tidegate_scenario::{Config, Publishers};
 
+pub use crate::atomic_traffic::RetryReview;
+
 /// The error for a program whose traffic had no batch.
 pub const fn nothing_to_judge(config: &Config) -> &'static str {
     if config.follows_atomic_frames() {

@@ -124,7 +124,7 @@ fn run(
             require_modelled(&endpoint)?;
             let has_succeeded = status.as_ref().is_ok_and(ExitStatus::success);
             Ok(CommandEnd {
-                mistakes: endpoint.atomic_mistakes(has_succeeded),
+                retries: endpoint.review_atomic_retries(has_succeeded),
                 status,
                 malformed: endpoint.malformed(),
                 has_unrecovered_failure: endpoint.has_unrecovered_failure(),

@@ -14,14 +14,14 @@ use tidegate_driver::watch::Observers;
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::header::Status;
-use tidegate_observe::judge::{self, ClientChecks};
+use tidegate_observe::judge::ClientChecks;
 use tidegate_observe::measure::{BatchOutcome, Totals};
 use tidegate_report::diagram::{self, Explainer};
 use tidegate_report::document::{Banner, Line, Tone};
 use tidegate_report::{self as report, Stall, Verdict, Violation, printable};
 use tidegate_scenario::facade::Convert as _;
 use tidegate_scenario::{Config, Expect, Publishers};
-use tidegate_sim::program::nothing_to_judge;
+use tidegate_sim::program::{RetryReview, nothing_to_judge};
 
 /// A real client cannot be replayed, so this many recent events are kept for the diagram.
 const HISTORY: usize = 1 << 19;
@@ -43,8 +43,8 @@ pub(super) struct CommandEnd {
     /// The number of messages with an invalid reply subject.
     pub(super) malformed: u64,
     pub(super) has_unrecovered_failure: bool,
-    /// What it did wrong after an atomic batch had failed.
-    pub(super) mistakes: Vec<judge::Violation>,
+    /// What it did after an atomic batch had failed.
+    pub(super) retries: RetryReview,
 }
 
 /// The verdict on one run of the command.
@@ -93,7 +93,7 @@ impl Evidence {
             status,
             malformed,
             has_unrecovered_failure,
-            mistakes,
+            retries,
         } = end;
         self.observers.settle();
         let seen = self
@@ -103,7 +103,7 @@ impl Evidence {
             .findings
             .violations
             .into_iter()
-            .chain(mistakes)
+            .chain(retries.violations)
             .map(Into::into)
             .collect();
         let stalls: Vec<Stall> = seen.findings.stalls.into_iter().map(Into::into).collect();
@@ -161,6 +161,7 @@ impl Evidence {
             })
             .map(|(index, fault)| format!("fault {index} ({}) never fired", fault.word()))
             .collect();
+        notes.extend(retries.doubt.map(str::to_owned));
         let has_no_responders = totals.errors.contains_key(&Status::NO_RESPONDERS.code);
         if (served.seen.unheard > 0 || has_no_responders)
             && served.seen.batches + served.seen.atomic_committed == 0

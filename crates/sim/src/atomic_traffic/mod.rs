@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::batch::Batch;
 use self::retries::Identity;
+pub use self::retries::RetryReview;
 pub(crate) use self::retries::identity_of;
 use crate::plain_traffic::PlainTraffic;
 use crate::program::CallResult;

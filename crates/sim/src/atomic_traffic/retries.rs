@@ -24,6 +24,29 @@ const TRANSIENT: [u16; 4] = [
 /// The refusal of a batch in which any one message has an ID that is already stored.
 const DUPLICATE_ID: u16 = ErrorCode::AtomicDuplicate.number();
 
+const EQUAL_MESSAGES: &str = "repeated messages cannot be ruled out, because an atomic batch was stored while in doubt, \
+                              and its messages are equal to others; give each message a Nats-Msg-Id";
+const UNCERTAIN_CONTENTS: &str = "skipped or repeated messages cannot be ruled out, because an atomic batch failed and \
+                                  the stream has lost or removed messages";
+
+/// The judgement of a program's retries.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct RetryReview {
+    /// The first violation of each kind.
+    pub violations: Vec<Violation>,
+    /// What could not be judged.
+    pub doubt: Option<&'static str>,
+}
+
+/// A stored batch in doubt, some of whose messages have no ID and were stored again later.
+struct Copied<'a> {
+    batch: &'a Batch,
+    messages: usize,
+    /// False if the program's data may have equal messages at these places anyway.
+    is_retry: bool,
+}
+
 /// Two messages are the same if their `Nats-Msg-Id` is, or else their subject and payload.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Identity {
@@ -80,23 +103,39 @@ impl AtomicTraffic {
         !self.is_empty() && self.connection != Connection::Up
     }
 
-    /// The first violation of each kind. Only a program that `has_succeeded` claims that its batches are stored.
-    pub(crate) fn mistakes(
+    /// Judges the retries. Only a program that `has_succeeded` claims that its batches are stored. `is_stored` is `None`
+    /// if the stream has lost or removed messages.
+    pub(crate) fn review(
         &self,
-        is_stored: impl Fn(BatchNumber) -> bool,
+        is_stored: Option<impl Fn(BatchNumber) -> bool>,
         has_succeeded: bool,
-    ) -> Vec<Violation> {
+    ) -> RetryReview {
+        let mut review = RetryReview::default();
+        let Some(is_stored) = is_stored else {
+            if self.batches.iter().any(has_failed) {
+                review.doubt = Some(UNCERTAIN_CONTENTS);
+            }
+            return review;
+        };
         let batches = self.batches.iter();
         let stored: Vec<&Batch> = batches.filter(|batch| is_stored(batch.number)).collect();
-        let mut found = Vec::new();
         if has_succeeded {
             let ignored = self.ignored_failure(&stored);
-            found.extend(ignored.or_else(|| self.reused_ids(&stored)));
+            review
+                .violations
+                .extend(ignored.or_else(|| self.reused_ids(&stored)));
         }
-        if !self.repeats_by_itself() {
-            found.extend(stored_twice(&stored).or_else(|| self.resent_in_parts(&stored)));
+        let copied = self.copied_batches(&stored);
+        let repeat = if self.repeats_by_itself() {
+            None
+        } else {
+            stored_twice(&stored).or_else(|| resent_in_parts(&copied))
+        };
+        if repeat.is_none() && !copied.is_empty() {
+            review.doubt = Some(EQUAL_MESSAGES);
         }
-        found
+        review.violations.extend(repeat);
+        review
     }
 
     fn ignored_failure(&self, stored: &[&Batch]) -> Option<Violation> {
@@ -159,8 +198,7 @@ impl AtomicTraffic {
         })
     }
 
-    /// A stored batch in doubt whose messages were sent again without IDs, in other batches or singly.
-    fn resent_in_parts(&self, stored: &[&Batch]) -> Option<Violation> {
+    fn copied_batches<'a>(&self, stored: &[&'a Batch]) -> Vec<Copied<'a>> {
         let mut last_copy = BTreeMap::new();
         let mut recurring = BTreeSet::new();
         for batch in stored {
@@ -171,26 +209,39 @@ impl AtomicTraffic {
                 }
             }
         }
-        // Among equal messages, one that follows a failure need not be a retry.
-        if !recurring.is_empty() {
-            return None;
-        }
         let unbatched = self.unbatched.iter().filter(|(_, fate)| !fate.has_failed());
         let unbatched: BTreeMap<Identity, BatchNumber> = unbatched.map(|(it, _)| *it).collect();
-        let mut in_doubt = stored.iter().filter(|batch| has_failed(batch));
-        in_doubt.find_map(|batch| {
-            let is_resent = |message: &&Identity| {
+        let mut copied = Vec::new();
+        for batch in stored.iter().filter(|batch| has_failed(batch)) {
+            let has_copy = |message: &Identity| {
                 let is_in_later_batch = last_copy[message].number > batch.number;
-                is_in_later_batch || unbatched.get(message) >= Some(&batch.number)
+                !message.has_id
+                    && (is_in_later_batch || unbatched.get(message) >= Some(&batch.number))
             };
-            let without_id = batch.messages.iter().filter(|message| !message.has_id);
-            let resent = without_id.filter(is_resent).count();
-            let message = format!(
-                "the program resent {resent} messages of an atomic batch that was in doubt, and had been stored; give \
-                 each a Nats-Msg-Id, so that the server recognises the copies"
-            );
-            (resent > 0).then(|| violation(batch, cause::BATCH_STORED_TWICE, message))
-        })
+            let messages = batch
+                .messages
+                .iter()
+                .filter(|message| has_copy(message))
+                .count();
+            if messages == 0 {
+                continue;
+            }
+            // Among equal messages, one that follows a failure need not be a retry. But if only some of this batch's
+            // messages ever recur, as a begin marker does, then copies of most of the batch are no coincidence.
+            let own: BTreeSet<&Identity> = batch.messages.iter().collect();
+            let unique_copies = own
+                .difference(&recurring)
+                .filter(|message| has_copy(message))
+                .count();
+            let is_retry = recurring.is_empty()
+                || (recurring.is_subset(&own) && 2 * unique_copies > batch.messages.len());
+            copied.push(Copied {
+                batch,
+                messages,
+                is_retry,
+            });
+        }
+        copied
     }
 
     /// Whether equal batches may be the program's data: it sent no more than the scenario asks for, and either all
@@ -226,6 +277,18 @@ fn stored_twice(stored: &[&Batch]) -> Option<Violation> {
         };
         Some(violation(first, cause::BATCH_STORED_TWICE, message))
     })
+}
+
+/// A batch whose messages were sent again in other batches, or singly.
+fn resent_in_parts(copied: &[Copied<'_>]) -> Option<Violation> {
+    let Copied {
+        batch, messages, ..
+    } = copied.iter().find(|copied| copied.is_retry)?;
+    let message = format!(
+        "the program resent {messages} messages of an atomic batch that was in doubt, and had been stored; give each a \
+         Nats-Msg-Id, so that the server recognises the copies"
+    );
+    Some(violation(batch, cause::BATCH_STORED_TWICE, message))
 }
 
 fn has_failed(batch: &Batch) -> bool {

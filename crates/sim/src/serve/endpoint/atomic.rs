@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::ServerEndpoint;
-use crate::atomic_traffic::AtomicTraffic;
+use crate::atomic_traffic::{AtomicTraffic, RetryReview};
 use crate::serve::links::InFlight;
 use crate::wire::backend::Mark;
 use tidegate_core::machine::Time;
@@ -19,7 +19,6 @@ use tidegate_model::server::Input;
 use tidegate_model::server::message::{
     AtomicFact, BatchHandle, ConnectionId, Fact, Publish, ReplyTo,
 };
-use tidegate_observe::judge::Violation;
 use tidegate_scenario::Publishers;
 
 /// How many requests are remembered. Far fewer await a reply, because a server has at most 1,000 open batches.
@@ -68,14 +67,13 @@ impl ServerEndpoint {
     /// What the observed publishers did wrong after an atomic batch had failed. They claim that every batch is stored
     /// if their command `has_succeeded`.
     #[doc(hidden)]
-    pub fn atomic_mistakes(&self, has_succeeded: bool) -> Vec<Violation> {
-        match &self.atomic.observed {
-            Some(observed) if !observed.is_uncertain => {
-                let is_stored = |batch| observed.stored.contains(&batch);
-                observed.traffic.mistakes(is_stored, has_succeeded)
-            }
-            Some(_) | None => Vec::new(),
-        }
+    pub fn review_atomic_retries(&self, has_succeeded: bool) -> RetryReview {
+        let Some(observed) = &self.atomic.observed else {
+            return RetryReview::default();
+        };
+        let is_stored = |batch| observed.stored.contains(&batch);
+        let is_stored = (!observed.is_uncertain).then_some(is_stored);
+        observed.traffic.review(is_stored, has_succeeded)
     }
 
     pub(super) fn has_failed_atomic_batch(&self) -> bool {

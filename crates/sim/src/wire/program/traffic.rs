@@ -510,11 +510,10 @@ impl Traffic {
 
         let failed: Vec<_> = self.batches.iter().filter_map(Batch::failure).collect();
         let (at, has_succeeded) = self.exit.unwrap_or_else(|| (self.context.mark().at, false));
-        if !contents.is_uncertain {
-            let is_stored = |batch| contents.stored.contains(&(batch, 1));
-            let mistakes = self.atomic.mistakes(is_stored, has_succeeded);
-            findings.violations.extend(mistakes);
-        }
+        let is_stored = |batch| contents.stored.contains(&(batch, 1));
+        let is_stored = (!contents.is_uncertain).then_some(is_stored);
+        let retries = self.atomic.review(is_stored, has_succeeded);
+        findings.violations.extend(retries.violations);
         let review = self.messages.review(&failed, contents, has_succeeded);
         let (judge, clause) = CALL_RESULTS;
         for mistake in review.mistakes {
@@ -528,7 +527,7 @@ impl Traffic {
                 message: mistake.message,
             });
         }
-        review.doubt
+        review.doubt.or(retries.doubt)
     }
 
     fn report(&mut self, cause: &'static str, batch: Option<BatchNumber>, message: String) {
