@@ -8,7 +8,10 @@ use super::{Explanation, Finding, Role, Source, location};
 use crate::capture::Capture;
 use crate::incident::cause::ACK_MISSING;
 use crate::publishes::{Failure, PublishSummary, counted};
-use crate::verdict::{Confidence, Kind, NO_RESPONDERS, sentence};
+use crate::verdict::{Confidence, Kind, MESSAGE_REJECTED, NO_RESPONDERS, sentence};
+
+const UNKNOWN_REJECTION: &str = "The reason is cut short or unknown, and may be a limit of the stream. Read the error \
+                                 replies, with max_traced_msg_len at 200 or more.";
 
 /// Beside fast batches, a request that nobody answered is more likely another application's, and is left out.
 pub(super) fn findings(
@@ -101,6 +104,13 @@ fn finding(failure: &Failure, captures: &[Capture<'_>]) -> Finding {
         Role::Cause,
         failure.confidence,
     )];
+    let lacks_words = failure
+        .quotes
+        .iter()
+        .any(|quote| quote.statement.words.is_none());
+    if failure.cause == MESSAGE_REJECTED && lacks_words {
+        explanations[0].workaround = Some(UNKNOWN_REJECTION);
+    }
     let codes: Vec<_> = failure
         .codes
         .iter()

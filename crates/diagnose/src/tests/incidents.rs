@@ -128,3 +128,12 @@ fn open_batch_is_healthy_only_while_it_advances() {
     );
     assert_eq!(report(&unanswered)["verdict"], "inconclusive");
 }
+
+#[test]
+fn a_backlog_of_pings_shows_no_waiting_time() {
+    let (_, text) = report_all(&[read("incidents/server-frozen-pings.log.gz")]);
+    assert!(
+        text.contains("It pinged 2 times, and the client left."),
+        "{text}"
+    );
+}

@@ -39,6 +39,22 @@ fn subscriber_shows_refused_reply_subject() {
 }
 
 #[test]
+fn subscriber_infers_no_outstanding_acks() {
+    // Message 6 reaches the subscriber before the ack of message 5, which may have released it.
+    let capture = read("sub-healthy.sub.txt.gz");
+    let mut entries: Vec<&str> = capture.split_inclusive("\n\n\n").collect();
+    let ack = entries
+        .iter()
+        .position(|entry| entry.contains(r#""seq":5,"#))
+        .unwrap();
+    entries.swap(ack, ack + 1);
+    assert_eq!(
+        report(&entries.concat())["batches"][0]["outstanding_acks_at_least"],
+        1
+    );
+}
+
+#[test]
 fn uncaptured_subject_needs_a_gap() {
     let log = read("scripted/uncaptured-subject.log.gz");
     assert_eq!(report(&log)["findings"][0]["cause"], "subject-not-captured");

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{read, recorded, report, report_all};
+use super::{each_line, read, recorded, report, report_all};
 
 const HEALTHY: &str = "publishes/healthy-async.log.gz";
 const MUCH_LATER: &str = "[1] 2099/01/01 00:00:00.000000 [INF] Reloaded: accounts\n";
@@ -55,6 +55,23 @@ fn counts_each_reply() {
         full["findings"][0]["sources"][0]["words"],
         "maximum messages exceeded"
     );
+}
+
+#[test]
+fn a_truncated_error_gets_no_guessed_advice() {
+    let asks_for_longer_traces = |log: String| report_all(&[log]).1.contains("max_traced_msg_len");
+    for cut_at in ["err_code", "messages exceeded"] {
+        let log = each_line(&read("publishes/stream-full.log.gz"), |line| {
+            match line.split_once(cut_at) {
+                Some((start, _)) => format!(r#"{start}..."]"#),
+                None => line.to_owned(),
+            }
+        });
+        assert!(asks_for_longer_traces(log), "{cut_at}");
+    }
+    assert!(!asks_for_longer_traces(read(
+        "publishes/wrong-last-sequence.log.gz"
+    )));
 }
 
 #[test]
