@@ -2,7 +2,7 @@
 //!
 //! Each plan runs at the average and the peak rate, and through a leader kill. A harder requirement must not cost less.
 //! For the first load of each kind, every cheaper cluster of the catalogue is planned on its own, so that no failure
-//! can prune another.
+//! can prune another. Consumers that are too slow for their load must get no plan, until enough clients share the work.
 //!
 //! `cargo bench --bench plan -- [--loads FIRST..END] [--seed N] [--binary BINARY] [--skip-example] [--baseline BINARY]`.
 //! It fails if a target is missed. With `--baseline`, the README's example may take 1.5 times the time of that binary.
@@ -35,6 +35,10 @@ const MESSAGES: f64 = 2e6;
 const FRESH_SEEDS: Range<u64> = 1_001..1_003;
 /// A rival counts if it costs this share of the plan, or less.
 const CHEAPER: f64 = 0.9;
+/// With a fixed number of streams, a plan could otherwise raise the server's limit on open batches.
+const RIVAL_LIMITS: &str = "--set server.batches_per_stream=1000";
+/// The default of `--utilisation`.
+const UTILISATION: f64 = 0.7;
 const RIVAL_STREAMS: [u64; 7] = [1, 2, 3, 4, 6, 12, 24];
 
 /// Small and slow nodes, so that loads which simulate quickly need several.
@@ -69,6 +73,14 @@ struct Load {
     publishers: f64,
     replicas: u64,
     slo_ms: f64,
+    consumers: Option<Consumers>,
+}
+
+#[derive(Clone, Copy)]
+struct Consumers {
+    clients: f64,
+    processing_micros: f64,
+    is_shared: bool,
 }
 
 /// What a benchmark needs to plan.
@@ -91,6 +103,7 @@ impl Load {
         );
         let mut size = between(100.0, 2e3);
         let mut retention = "24h".to_owned();
+        let mut consumers = None;
         let (peak, publishers, more) = match kind {
             "slow" => (between(5.0, 100.0), between(100.0, 600.0), String::new()),
             "bursty" => {
@@ -114,10 +127,12 @@ impl Load {
                 )
             }
             "consumers" => {
-                let (clients, time) = (between(1.0, 3.0), between(100.0, 400.0));
-                let keys =
-                    format!("--consumers {clients} --set consumers.0.processing_time={time}us");
-                (between(3e3, 8e3), between(12.0, 60.0), keys)
+                consumers = Some(Consumers {
+                    clients: between(1.0, 3.0),
+                    processing_micros: between(100.0, 400.0),
+                    is_shared: false,
+                });
+                (between(3e3, 8e3), between(12.0, 60.0), String::new())
             }
             _ => (between(1e3, 4e3), between(1_500.0, 5e3), String::new()),
         };
@@ -132,14 +147,22 @@ impl Load {
             publishers,
             replicas,
             slo_ms: between(60.0, 250.0),
+            consumers,
         }
     }
 
     fn request(&self, peak: f64, slo_ms: f64) -> String {
-        format!(
+        let mut request = format!(
             "{} --rate {peak} --average-rate {} --slo p99<{slo_ms}ms",
             self.flags, self.average
-        )
+        );
+        if let Some(group) = self.consumers {
+            request += &format!(
+                " --consumers {} --set consumers.0.processing_time={}us --set consumers.0.shared={}",
+                group.clients, group.processing_micros, group.is_shared
+            );
+        }
+        request
     }
 
     /// The same load with one requirement made strictly harder.
@@ -153,18 +176,24 @@ impl Load {
         }
     }
 
-    /// The flags that undo what a fixed stream count changes: it would divide the consumers among the streams instead
-    /// of repeating them, and let the plan raise the server's limit on open batches.
-    fn same_rules(&self, streams: u64) -> String {
-        let mut flags = " --set server.batches_per_stream=1000".to_owned();
-        let mut words = self
-            .flags
-            .split(' ')
-            .skip_while(|word| *word != "--consumers");
-        if let Some(clients) = words.nth(1).and_then(|it| it.parse::<u64>().ok()) {
-            flags += &format!(" --set consumers.0.count={}", clients * streams);
+    /// Twice the workers that the load needs, if one client cannot process every message with the plan's headroom.
+    fn needed_workers(&self) -> Option<Consumers> {
+        let group = self.consumers?;
+        let busy_clients = self.peak / UTILISATION * group.processing_micros / 1e6;
+        (busy_clients > 1.0).then(|| Consumers {
+            clients: (2.0 * busy_clients).ceil(),
+            is_shared: true,
+            ..group
+        })
+    }
+
+    /// More streams would need more publishers or consumer clients than the load has.
+    fn most_streams(&self) -> f64 {
+        match self.consumers {
+            Some(group) if group.is_shared => group.clients.min(self.publishers),
+            Some(_) => 1.0,
+            None => self.publishers,
         }
-        flags
     }
 }
 
@@ -196,12 +225,11 @@ impl Bench {
             for nodes in (load.replicas..=64).take_while(is_cheaper) {
                 let streams = RIVAL_STREAMS
                     .iter()
-                    .filter(|it| **it as f64 <= load.publishers);
+                    .filter(|it| **it as f64 <= load.most_streams());
                 rivals.extend(streams.map(|streams| {
                     format!(
-                        "--node-type {} --nodes {nodes} --streams {streams}{}",
-                        node.name,
-                        load.same_rules(*streams)
+                        "--node-type {} --nodes {nodes} --streams {streams} {RIVAL_LIMITS}",
+                        node.name
                     )
                 }));
             }
@@ -213,16 +241,31 @@ impl Bench {
 
     /// Prints the checks of one load. Returns whether its plan is spread out, and the targets that it misses.
     fn check(&self, index: u64) -> (bool, Vec<String>) {
-        let load = Load::draw(self.seed, index);
+        let mut load = Load::draw(self.seed, index);
+        let mut misses = Vec::new();
+        if let Some(workers) = load.needed_workers() {
+            let request = load.request(load.peak, load.slo_ms);
+            let cost = self.cost(&request);
+            println!("{index:2}  too slow: plan {request}\n    costs {cost:?}");
+            if cost.is_some() {
+                misses.push("has a plan, although its consumers are too slow".to_owned());
+            }
+            load.consumers = Some(workers);
+        }
         let request = load.request(load.peak, load.slo_ms);
         println!("{index:2}  {}: plan {request}", load.kind);
-        let planned = Planned::new(&self.binary, &self.flags(&request));
+        let planned = match Planned::find(&self.binary, &self.flags(&request)) {
+            Ok(planned) => planned,
+            Err(why) => {
+                misses.push(why);
+                return (false, misses);
+            }
+        };
         let (best, cost) = (&planned.result["recommended"], planned.figure("cost"));
         println!(
             "    {} x {}, {} streams, flow {}: cost {cost} after {} runs",
             best["nodes"], best["node_type"], best["streams"], best["flow"], planned.result["runs"]
         );
-        let mut misses = Vec::new();
         for rate in [load.average, load.peak] {
             let outcome = planned.run_at(rate / load.publishers, SECONDS.min(MESSAGES / rate), &[]);
             let used = 100.0 * outcome.utilisation;
@@ -261,8 +304,7 @@ impl Bench {
         }
         let is_spread =
             planned.figure("nodes") > load.replicas as f64 || planned.figure("streams") > 1.0;
-        let misses = misses.iter().map(|miss| format!("load {index}: {miss}"));
-        (is_spread, misses.collect())
+        (is_spread, misses)
     }
 }
 
@@ -312,7 +354,7 @@ fn main() {
             println!("    MISSED {miss}");
         }
         spread_plans += usize::from(is_spread);
-        misses.extend(missed);
+        misses.extend(missed.iter().map(|miss| format!("load {index}: {miss}")));
     }
     let minutes = start.elapsed().as_secs_f64() / 60.0;
     println!(

@@ -36,17 +36,20 @@ fn json(command: &mut Command) -> (bool, Value) {
 }
 
 impl Planned {
-    pub(crate) fn new(binary: &Path, flags: &str) -> Self {
+    /// The error describes the closest cluster, if no plan holds.
+    pub(crate) fn find(binary: &Path, flags: &str) -> Result<Self, String> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let mut command = Command::new(binary);
         command.arg("plan").args(flags.split_whitespace());
         let (is_found, result) = json(command.arg("--out").arg(folder.path()));
-        assert!(is_found, "plan {flags}: {}", result["closest"]);
-        Self {
+        if !is_found {
+            return Err(format!("no plan for {flags}: {}", result["closest"]));
+        }
+        Ok(Self {
             binary: binary.to_owned(),
             folder,
             result,
-        }
+        })
     }
 
     pub(crate) fn figure(&self, name: &str) -> f64 {

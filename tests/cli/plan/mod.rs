@@ -40,7 +40,7 @@ fn plan(flags: &str, code: i32) -> Value {
 }
 
 fn planned(flags: &str) -> Planned {
-    Planned::new(Path::new(env!("CARGO_BIN_EXE_tidegate")), flags)
+    Planned::find(Path::new(env!("CARGO_BIN_EXE_tidegate")), flags).unwrap()
 }
 
 #[track_caller]
