@@ -141,6 +141,7 @@ fn a_point_has_the_load_of_sim() {
             "--vary publishers=1",
             "--set publishers.0.count=1",
         ),
+        ("--messages 500", "--vary client=atomic", "--client atomic"),
     ] {
         assert_same_run(&sandbox, load, vary, flags);
     }
@@ -274,18 +275,42 @@ fn tune_explains_a_stream_that_its_runs_fill() {
     assert!(out.contains("The stream has room for 1.6k msg/s"), "{out}");
 }
 
+/// How many of 60 seeds pass `sim` with these flags.
+fn passing_seeds(sandbox: &Sandbox, flags: &str) -> usize {
+    let result = run(sandbox, &format!("sim {flags} --seeds 1..60 --json")).document();
+    let runs = result["runs"].as_array().unwrap().iter();
+    runs.filter(|run| run["expected"] == true).count()
+}
+
+#[test]
+fn no_group_borrows_the_spare_time_of_another() {
+    // Each window carries 132 msg/s.
+    let group = "[[publishers]]\nclient = 'async'\nin_flight = 8\narrival = 'poisson'\nburst = 30\nstop = '20s'";
+    let passes = |rate: u32| {
+        let text = format!(
+            "network.latency = '30ms'\n{group}\nname = 'many'\ncount = 8\nrate_per_second = 100\n\
+             {group}\nname = 'one'\nrate_per_second = {rate}"
+        );
+        passing_seeds(&Sandbox::with(&[("s.toml", &text)]), "s.toml")
+    };
+    assert_eq!(passes(75), 60);
+    assert_eq!(passes(170), 0);
+}
+
 #[test]
 fn random_bursts_overload_only_by_their_rate() {
     // The windows carry 265 msg/s.
     let load = "--publishers 2 --rtt 60ms --set arrival=poisson --set burst=30 --client async --in-flight 8";
     let passes = |rate: u32| {
-        let command = format!("sim {load} --rate {rate} --duration 19s --seeds 1..60 --json");
-        let result = run(&Sandbox::new(), &command).document();
-        let runs = result["runs"].as_array().unwrap().iter();
-        runs.filter(|run| run["expected"] == true).count()
+        passing_seeds(
+            &Sandbox::new(),
+            &format!("{load} --rate {rate} --duration 19s"),
+        )
     };
     assert_eq!([75, 150].map(passes), [60, 60]);
     assert!(passes(330) <= 3);
+    // In a longer run, chance no longer hides an overload of 5 %.
+    assert!(passing_seeds(&Sandbox::new(), &format!("{load} --rate 278 --duration 2m")) <= 3);
     let found = json(&Sandbox::new(), &format!("capacity {load} --rate 40"), 0);
     let rate = number(&found["max_rate_per_second"]);
     assert!((185.0..265.0).contains(&rate), "{rate}");
@@ -310,6 +335,21 @@ fn studies_reach_the_second_batch() {
         json(&sandbox, "capacity s.toml --strict", 1)["need_met"],
         false
     );
+}
+
+#[test]
+fn an_unreached_second_batch_is_a_warning() {
+    let group = "rate_per_second = 100\nmessages = 1000000\nbatches = 0\nstop = '10h'";
+    let sandbox = scenario("time_limit = '11h'", &[group]);
+    for study in [
+        "capacity s.toml",
+        "tune s.toml",
+        "tune s.toml --vary size=64,128",
+    ] {
+        let out = run(&sandbox, &format!("{study} --strict")).expect(1).out;
+        assert!(out.contains("(warnings: load-partly-tested)"), "{out}");
+        run(&sandbox, &format!("{study} --strict --duration 4s")).expect(0);
+    }
 }
 
 #[test]

@@ -223,7 +223,9 @@ impl RunResult {
         } else {
             self.stall_time_ns.waits.max as f64
         };
-        let lags = self.open_groups().filter_map(|(group, settings)| {
+        let groups = self.measured_groups().enumerate();
+        let open_groups = groups.filter(|(_, (_, settings))| settings.iter().any(is_open));
+        let lags = open_groups.filter_map(|(index, (group, settings))| {
             let settings = settings.first()?;
             let duration = self
                 .last_sent_ns(group)
@@ -236,11 +238,31 @@ impl RunResult {
                 |rate| f64::from(settings.burst) / rate * 1e9,
             );
             let lag_ns = self.final_lag_ns(group);
-            let bursts_ns = period * (1.0 + queue.periods(settings));
+            let mut queued_periods = queue.periods(settings);
+            // The utilisation is that of all publishers, so other groups must not lend this one their spare time.
+            let scheduled_ns = duration - lag_ns as f64;
+            if queued_periods > 0.0
+                && self.groups.len() > 1
+                && self.fills_its_windows(index, scheduled_ns)
+            {
+                queued_periods = 0.0;
+            }
+            let bursts_ns = period * (1.0 + queued_periods);
             (lag_ns as f64 > bursts_ns + outage_ns + slack_ns.max(BACKLOG_FRACTION * duration))
                 .then_some(lag_ns)
         });
         lags.max().map(|lag_ns| ScheduleMiss::Late { lag_ns })
+    }
+
+    /// Whether a group would need nearly all of its windows to send its messages within `scheduled_ns` (Little's law).
+    fn fills_its_windows(&self, index: usize, scheduled_ns: f64) -> bool {
+        let group = &self.groups[index];
+        // The median leaves out the end of a burst, which may wait for the next one without blocking anything.
+        let occupied = group.published as f64 * group.ack_latency_ns.p50 as f64;
+        crate::overflow::window(self, index).is_some_and(|window| {
+            let available = window as f64 * group.publishers as f64 * scheduled_ns;
+            occupied >= MAX_STABLE_UTILISATION * available
+        })
     }
 
     /// The configured total rate, if all open-loop publishers hold theirs over the same period.

@@ -70,6 +70,12 @@ pub(crate) fn ingest_queue_full(run: &RunResult) -> Option<String> {
     ))
 }
 
+/// The most messages that one publisher of the group with this index has in flight.
+pub(crate) fn window(run: &RunResult, group: usize) -> Option<u64> {
+    let load = Load::of(run)?;
+    Some(load.window(load.groups.get(group)?))
+}
+
 /// The publishers of a run, and the queue that they share.
 struct Load {
     groups: Vec<Publishers>,

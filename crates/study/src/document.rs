@@ -69,7 +69,11 @@ impl Document {
                 if header.runs == 1 { "run" } else { "runs" }
             ),
             success: false,
-            warnings: Vec::new(),
+            warnings: header
+                .warnings
+                .iter()
+                .map(|&code| code.to_owned())
+                .collect(),
             charts: Vec::new(),
             details: Vec::new(),
             sim_command: None,

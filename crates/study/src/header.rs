@@ -1,5 +1,6 @@
 //! What every study reports about itself.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
@@ -53,6 +54,9 @@ pub(crate) struct Header {
     /// Those of the notes that only describe the routine method. The summary leaves them to the page.
     #[serde(skip)]
     pub(crate) method: Vec<String>,
+    /// The codes of those notes that are warnings about the answer.
+    #[serde(skip)]
+    pub(crate) warnings: BTreeSet<&'static str>,
     /// The protocol, unless it is NATS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) protocol: Option<String>,
@@ -82,6 +86,7 @@ impl Header {
             protocol: None,
             notes: Vec::new(),
             method: Vec::new(),
+            warnings: BTreeSet::new(),
             calibration: calibration.map(Calibration::describe),
             is_calibrated: calibration.is_some_and(|calibration| !calibration.is_reference()),
             journal: None,
@@ -99,6 +104,13 @@ impl Header {
         let note = format!("{}{}.", clause[..1].to_uppercase(), &clause[1..]);
         if !self.notes.contains(&note) {
             self.notes.push(note);
+        }
+    }
+
+    /// Adds a warning about the answer, with a note that explains its first occurrence.
+    pub(crate) fn warn(&mut self, code: &'static str, clause: &str) {
+        if self.warnings.insert(code) {
+            self.note_once(&format!("warning {code}: {clause}"));
         }
     }
 
@@ -163,6 +175,7 @@ impl Header {
             partial: false,
             notes: Vec::new(),
             method: Vec::new(),
+            warnings: BTreeSet::new(),
             calibration: None,
             is_calibrated: false,
             protocol: Some(protocol.to_owned()),

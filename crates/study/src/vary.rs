@@ -9,7 +9,7 @@ use tidegate_core::machine::Time;
 use tidegate_core::units::{BitRate, Bytes, Count, Span};
 use tidegate_observe::measure::rounded;
 use tidegate_report::chart::{Scale, Unit};
-use tidegate_scenario::{Arrival, InputError, RunsIn, Spec, redact_setting};
+use tidegate_scenario::{Arrival, ClientKind, InputError, Override, RunsIn, Spec, redact_setting};
 
 use crate::{CommandLine, FlagChanges, StudyError, with_study_defaults};
 
@@ -147,7 +147,8 @@ impl Variants<'_> {
             return variant(self.base, dimensions, indices);
         };
         let load = || {
-            let scenario = command_line.load(self.file, &changes(dimensions, indices)?)?;
+            let scenario =
+                command_line.load(self.file, &changes(self.base, dimensions, indices)?)?;
             with_study_defaults(&scenario, self.world, dimensions)
         };
         load().map_err(|error| blame(error, self.base, dimensions, indices))
@@ -160,7 +161,7 @@ pub(crate) fn variant(
     dimensions: &[Vary],
     indices: &[usize],
 ) -> Result<Spec, InputError> {
-    changes(dimensions, indices)
+    changes(base, dimensions, indices)
         .and_then(|changes| apply(base, dimensions, &changes))
         .map_err(|error| blame(error, base, dimensions, indices))
 }
@@ -190,7 +191,7 @@ const fn invalid(message: String) -> InputError {
 }
 
 /// The flags that one value of each dimension stands for.
-fn changes(dimensions: &[Vary], indices: &[usize]) -> Result<FlagChanges, InputError> {
+fn changes(base: &Spec, dimensions: &[Vary], indices: &[usize]) -> Result<FlagChanges, InputError> {
     let mut changes = FlagChanges::default();
     for (vary, index) in dimensions.iter().zip(indices) {
         let (path, value) = (vary.path(), &vary.settings[*index]);
@@ -205,10 +206,21 @@ fn changes(dimensions: &[Vary], indices: &[usize]) -> Result<FlagChanges, InputE
                     .to_owned(),
             ));
         } else {
-            changes.set.push(format!("{path}={value}"));
+            let change = format!("{path}={value}");
+            // As with --client, the stream allows atomic batches unless the scenario says otherwise.
+            if selects_atomic_client(&change) && !base.is_explicit("stream.allow_atomic") {
+                changes.set.insert(0, "stream.allow_atomic=true".to_owned());
+            }
+            changes.set.push(change);
         }
     }
     Ok(changes)
+}
+
+fn selects_atomic_client(change: &str) -> bool {
+    let change = change.parse::<Override>().ok();
+    let client = change.and_then(|change| change.get::<ClientKind>("publishers.*.client"));
+    client.is_some_and(ClientKind::is_atomic)
 }
 
 fn apply(base: &Spec, dimensions: &[Vary], changes: &FlagChanges) -> Result<Spec, InputError> {

@@ -13,3 +13,6 @@ pub(crate) const SERVER_ERROR: &str = "server-error";
 pub(crate) const FAILOVER_FINDING: &str = "failover-finding";
 /// The recommended server policy makes a workload more than 10 % worse than nats-server's does, or no longer carries it.
 pub(crate) const REGRESSION: &str = "regression";
+/// No run of `tune` or `capacity` lasted until the load starts its second batch or sets its last header, so the answer is
+/// confirmed only for the time before that.
+pub(crate) const LOAD_PARTLY_TESTED: &str = "load-partly-tested";

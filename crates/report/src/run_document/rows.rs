@@ -350,8 +350,13 @@ pub(super) fn performance(result: &RunResult) -> Vec<(String, String)> {
     let fairness = result
         .fairness
         .filter(|_| result.config.publisher_count() > 1);
-    rows.extend(fairness.map(|fairness| ("fairness", format!("{fairness:.4} (Jain)"))));
-    rows.push(("cost", cost(result)));
+    rows.extend(fairness.map(|fairness| {
+        (
+            "fairness",
+            format!("{fairness:.4}, where 1 means that all publishers got an equal share"),
+        )
+    }));
+    rows.push(("tidegate", cost(result)));
     rows.extend(generator_rows(result));
     rows.extend(result.trace_hash.clone().map(|hash| ("trace", hash)));
     let rows = rows
@@ -389,7 +394,7 @@ fn cost(result: &RunResult) -> String {
         .map(|bytes| format!(", {}", mebibytes(bytes)));
     let (time, rate) = (duration(cost.wall_ns), short(cost.messages_per_wall_second));
     format!(
-        "{time} wall time, {rate} msg/s{speed_up}{}",
+        "took {time} of wall time, {rate} msg/s{speed_up}{}",
         memory.unwrap_or_default()
     )
 }

@@ -264,12 +264,11 @@ fn survey(
     };
     let searches = range.find(evaluator, &subject, repeats)?;
     range.judge_need(evaluator, timed)?;
-    if let Some(max) = range.max_rate_per_second
-        && let Some(note) = subject
+    if let Some(max) = range.max_rate_per_second {
+        let run = workload::at_rate(timed, max);
+        subject
             .late_events
-            .note(&workload::at_rate(timed, max), max)
-    {
-        evaluator.header.note_once(&note);
+            .warn_if_unreached(&mut evaluator.header, &run, max);
     }
     let next_rate = range.unguarded.map(|rate| rate / STEP);
     let full_stream = subject.full_load.zip(next_rate);

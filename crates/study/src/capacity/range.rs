@@ -12,7 +12,7 @@ use crate::estimate::Estimate;
 use crate::limit::{Check, ConfirmedLimit, LimitSearch, STEP, Variant, round_down};
 use crate::outage::Outage;
 use crate::sample::{self, Status};
-use crate::workload::{FullLoad, LateEvents};
+use crate::workload::{FullLoad, LateEvents, MIN_PUBLISHER_RATE};
 use crate::{Evaluator, Sample, StudyError, Trial, workload};
 
 pub(super) const SIM_PARAMETERS: Parameters = Parameters {
@@ -28,10 +28,8 @@ pub(super) const SIM_PARAMETERS: Parameters = Parameters {
 const START_SHARE: f64 = 0.85;
 /// The same where that throughput caps the search. Most such limits lie within one step of it.
 const CAPPED_START_SHARE: f64 = STEP;
-/// The slowest probe still has this many messages for a percentile, and as many per second of each publisher, so that
-/// no batch idles for long.
+/// The slowest probe still has this many messages for a percentile.
 const MIN_MESSAGES: f64 = 200.0;
-const MIN_PUBLISHER_RATE: f64 = 2.0;
 /// However slow the cluster is, the search may descend by this factor.
 const MIN_SPAN: f64 = 4.0;
 /// With a server down the search starts at the healthy rate, which is usually close, and so takes smaller steps.

@@ -41,6 +41,12 @@ pub(super) fn verify(
         return Ok(());
     }
     let Some(overload) = Overload::find(evaluator, scenario, range)? else {
+        // Without a capacity, the report speaks only of the closed loop's throughput.
+        if range.max_rate_per_second.is_some() && !is_saturated {
+            let note = "the limiting resource is that of a closed loop; it is not confirmed for this load, because no \
+                        run at a higher rate failed on the first seed";
+            evaluator.header.note_once(note);
+        }
         return Ok(());
     };
     let bottleneck = &mut range.bottleneck;

@@ -167,8 +167,8 @@ impl Capacity {
             .iter()
             .map(|degraded| &degraded.range);
         document.success = ranges().any(|range| range.max_rate_per_second.is_some());
-        document.warnings =
-            sample::distinct(ranges().chain(degraded).flat_map(|range| &range.warnings));
+        let warnings = ranges().chain(degraded).flat_map(|range| &range.warnings);
+        document.warnings.extend(sample::distinct(warnings));
         self.doubts(document);
         match range.min_rate_per_second.zip(range.max_rate_per_second) {
             Some((min, max)) => {

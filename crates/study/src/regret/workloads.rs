@@ -204,9 +204,7 @@ pub(super) fn complete(
                 );
             }
             let late_events = LateEvents::unreached(&one.scenario);
-            if let Some(note) = late_events.note(&studied, run_length.rate()) {
-                evaluator.header.note_once(&note);
-            }
+            late_events.warn_if_unreached(&mut evaluator.header, &studied, run_length.rate());
             one.full_load = FullLoad::of(&one.scenario, &studied);
             one.scenario = studied;
         }

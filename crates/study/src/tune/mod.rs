@@ -199,9 +199,11 @@ impl Review {
         self.client_bugs = search.client_bugs(evaluator)?;
         if let Some(best) = self.confirmed {
             let throughput = search.candidates[&best].summary.throughput();
-            if let Some(note) = search.late_events.note(&search.scenario, throughput) {
-                evaluator.header.note_once(&note);
-            }
+            search.late_events.warn_if_unreached(
+                &mut evaluator.header,
+                &search.scenario,
+                throughput,
+            );
             for setting in BTreeSet::from([best, search.baselines[0]]) {
                 search.measure_loss(evaluator, setting)?;
             }

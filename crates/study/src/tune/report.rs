@@ -141,7 +141,7 @@ impl Tuning {
         document.answer = format!("{verb} {}", self.describe(best.setting));
         document.success = true;
         document.sim_command.clone_from(&self.sim_command);
-        document.warnings.clone_from(&best.summary.warnings);
+        document.warnings.extend_from_slice(&best.summary.warnings);
         let narrow = self.narrow_margin();
         document
             .warnings

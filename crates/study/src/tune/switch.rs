@@ -251,6 +251,7 @@ impl Switch {
             return format!("{subject} would meet the objective.");
         }
         let (mut gains, mut costs) = (Vec::new(), Vec::new());
+        let mut ideal_gain = None;
         for metric in &METRICS {
             let Some(ratio) = self
                 .ratio(metric)
@@ -266,9 +267,23 @@ impl Switch {
             );
             if (ratio > 1.0) != metric.higher_is_better {
                 costs.push(effect);
-            } else if !metric.depends_on_client {
+            } else if metric.depends_on_client {
+                ideal_gain = Some(effect);
+            } else {
                 gains.push(effect);
             }
+        }
+        if let Some(gain) = ideal_gain.filter(|_| gains.is_empty()) {
+            return if costs.is_empty() {
+                format!(
+                    "{subject} would only {gain}, and only with an ideal client, so there is little reason to switch."
+                )
+            } else {
+                format!(
+                    "{subject} would {}. Its only gain needs an ideal client: it would {gain}.",
+                    enumerate(&costs)
+                )
+            };
         }
         match (enumerate(&gains), enumerate(&costs)) {
             (gains, costs) if gains.is_empty() && costs.is_empty() => format!(
@@ -401,5 +416,48 @@ fn why_none(search: &Search) -> String {
             )
         }
         None => "none of its settings holds with some headroom".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn figures(p99_ns: f64, in_doubt: f64) -> Figures {
+        Figures {
+            highest_throughput_per_second: 1e5,
+            p99_ns: Some(p99_ns),
+            p99_estimate: None,
+            server_cpu_ns_per_message: None,
+            in_doubt_per_leader_change: Some(in_doubt),
+        }
+    }
+
+    #[test]
+    fn the_verdict_denies_no_gain_that_the_table_shows() {
+        for (after, expected) in [
+            (figures(1e6, 100.0), "would change no figure"),
+            (
+                figures(1e6, 10.0),
+                "only lower the messages in doubt by 90 %, and only with an ideal client",
+            ),
+            (
+                figures(2e6, 10.0),
+                "raise the p99 by 100 %. Its only gain needs an ideal client",
+            ),
+            (
+                figures(2e6, 100.0),
+                "raise the p99 by 100 %, and gain nothing.",
+            ),
+            (figures(5e5, 10.0), "would lower the p99 by 50 %."),
+        ] {
+            let switch = Switch {
+                before: Some(figures(1e6, 100.0)),
+                after: Some(after),
+                ..Switch::default()
+            };
+            let verdict = switch.verdict();
+            assert!(verdict.contains(expected), "{verdict}");
+        }
     }
 }

@@ -6,6 +6,8 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::{Publishers, Spec};
 
 use super::{is_steady, length};
+use crate::header::Header;
+use crate::warning::LOAD_PARTLY_TESTED;
 
 /// A run of more messages than this would take longer than the rest of a study.
 const MAX_MESSAGES: f64 = 1e6;
@@ -44,12 +46,23 @@ impl LateEvents {
         self.is_affordable(messages).then_some(factor)
     }
 
-    /// A clause that says so if no run of the study reaches them.
-    pub(crate) fn note(self, run: &Spec, closed_rate: f64) -> Option<String> {
-        let (_, messages) = self.distance(run, closed_rate)?;
-        let note = "the runs end before the load starts its second batch, or sets its last header, so that is not tested; run the \
-                    answer for the whole load, or add --duration";
-        (!self.is_affordable(messages)).then(|| note.to_owned())
+    /// Warns if no run of the study reaches them.
+    pub(crate) fn warn_if_unreached(self, header: &mut Header, run: &Spec, closed_rate: f64) {
+        if let Some(seconds) = self.unreached_until(run, closed_rate) {
+            let clause = format!(
+                "the runs end before the load starts its second batch or sets its last header; run the answer for the \
+                 whole load, or add --duration {}s",
+                seconds.ceil()
+            );
+            header.warn(LOAD_PARTLY_TESTED, &clause);
+        }
+    }
+
+    /// The seconds that a run would need to reach them, if none of the study does.
+    fn unreached_until(self, run: &Spec, closed_rate: f64) -> Option<f64> {
+        let (factor, messages) = self.distance(run, closed_rate)?;
+        let seconds = factor * length(&run.config)?.as_secs_f64();
+        (!self.is_affordable(messages)).then_some(seconds)
     }
 
     fn is_affordable(self, messages: f64) -> bool {
@@ -88,7 +101,7 @@ mod tests {
     use crate::workload::timed;
 
     /// Of two publishers with 100 msg/s each, whose runs are shortened to 10 s.
-    fn stretch_and_note(keys: &str) -> (Option<f64>, bool) {
+    fn stretch_and_warning(keys: &str) -> (Option<f64>, bool) {
         let text = format!(
             "[[publishers]]\ncount = 2\narrival = 'constant'\nrate_per_second = 100\nbatches = 0\n{keys}"
         );
@@ -96,7 +109,7 @@ mod tests {
         let run = timed(&written, Some(Time::NEVER));
         let events = LateEvents::of(&written, false);
         let stretch = events.stretch(&run, 0.0).map(f64::round);
-        (stretch, events.note(&run, 0.0).is_some())
+        (stretch, events.unreached_until(&run, 0.0).is_some())
     }
 
     #[test]
@@ -107,7 +120,7 @@ mod tests {
             ("messages = 10000\nstop = '1m'", (None, false)),
             ("messages = 1000000\nstop = '10h'", (None, true)),
         ] {
-            assert_eq!(stretch_and_note(keys), expected, "{keys}");
+            assert_eq!(stretch_and_warning(keys), expected, "{keys}");
         }
     }
 }

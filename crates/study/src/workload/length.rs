@@ -27,8 +27,8 @@ const MIN_BURSTS: f64 = 8.0;
 const MAX_SETTLING_SECONDS: u64 = 60;
 /// Time after the last fault for an election and the backlog that it causes.
 const RECOVERY: Time = Time::from_secs(15);
-/// A load that its number of messages ends has time to send them at this rate per publisher, below which no study goes.
-const SLOWEST_RATE: f64 = 2.0;
+/// No study offers fewer messages per second and publisher, so that no batch idles for long.
+pub(crate) const MIN_PUBLISHER_RATE: f64 = 2.0;
 
 /// When the last group stops, if any has a `stop`.
 pub(crate) fn length(config: &Config) -> Option<Time> {
@@ -57,7 +57,7 @@ pub(crate) fn timed(scenario: &Spec, longest: Option<Time>) -> Spec {
         (None, _) if longest.is_some() && is_counted_to_its_faults(scenario) => {
             let groups = config.publishers.iter();
             let most = groups.filter_map(message_count).fold(0.0, f64::max);
-            let latest = last_change(config) + seconds(most / SLOWEST_RATE);
+            let latest = last_change(config) + seconds(most / MIN_PUBLISHER_RATE);
             run_until(config, latest.max(RECOVERY));
             for (group, own) in config
                 .publishers

@@ -17,8 +17,8 @@ pub(crate) use self::description::{ACK_LATENCY, describe, latency_name};
 pub(crate) use self::full_load::{FullLoad, imitate_expiry};
 pub(crate) use self::late_events::LateEvents;
 pub(crate) use self::length::{
-    MAX_SIM_LENGTH, ending_at, has_given_length, lacks_length, lasting, length, restart_flags,
-    saturated_for, seconds, stretched, timed,
+    MAX_SIM_LENGTH, MIN_PUBLISHER_RATE, ending_at, has_given_length, lacks_length, lasting, length,
+    restart_flags, saturated_for, seconds, stretched, timed,
 };
 pub(crate) use self::rate::{at_rate, forecast, most_messages, scaled, total_rate};
 
