@@ -298,6 +298,21 @@ fn no_group_borrows_the_spare_time_of_another() {
 }
 
 #[test]
+fn idle_publishers_do_not_make_bursts_an_overload() {
+    // The window carries 132 msg/s.
+    let group = "[[publishers]]\nclient = 'async'\nin_flight = 8\nstop = '20s'";
+    let passes = |rate: u32| {
+        let text = format!(
+            "network.latency = '30ms'\n{group}\nname = 'idle'\ncount = 8\nrate_per_second = 5\n\
+             {group}\nname = 'bursty'\narrival = 'poisson'\nburst = 30\nrate_per_second = {rate}"
+        );
+        passing_seeds(&Sandbox::with(&[("s.toml", &text)]), "s.toml")
+    };
+    assert_eq!(passes(85), 60);
+    assert_eq!(passes(170), 0);
+}
+
+#[test]
 fn random_bursts_overload_only_by_their_rate() {
     // The windows carry 265 msg/s.
     let load = "--publishers 2 --rtt 60ms --set arrival=poisson --set burst=30 --client async --in-flight 8";

@@ -5,6 +5,7 @@
 
 mod api;
 mod atomic_file;
+mod burst_queue;
 pub mod chart;
 mod compare;
 mod consumers;

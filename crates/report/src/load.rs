@@ -4,6 +4,7 @@ use tidegate_observe::measure::{Distribution, GroupSummary, latency_histogram, r
 use tidegate_scenario::facade::Publishers;
 use tidegate_scenario::{Arrival, ClientKind};
 
+use crate::burst_queue::BurstQueue;
 use crate::{RunResult, World};
 
 /// A final backlog of up to this fraction of the load is not overload.
@@ -14,10 +15,6 @@ const BACKLOG_MESSAGES: u64 = 10;
 const BACKLOG_ROUND_TRIPS: f64 = 4.0;
 /// The delay that the operating system's scheduler may add at the end of a live run.
 const LIVE_JITTER_NS: f64 = 100e6;
-/// Publishers that would be blocked for more of the time than this cannot be told from overloaded ones.
-const MAX_STABLE_UTILISATION: f64 = 0.9;
-/// Chance makes a queue longer than this many times its scale in one run of a thousand.
-const RARE_QUEUE: f64 = 7.0;
 
 /// How open-loop publishers failed to keep to their schedule.
 #[derive(Clone, Copy)]
@@ -30,41 +27,6 @@ pub(crate) enum ScheduleMiss {
 
 fn is_open(group: &Publishers) -> bool {
     group.arrival != Arrival::Closed
-}
-
-/// The queues that random bursts form at publishers which have the time to send them all.
-///
-/// Each publisher is an M/D/1 queue of bursts. The tail of its length is close to exponential, with a scale of
-/// -1 / (2 ln utilisation) bursts.
-#[derive(Clone, Copy)]
-struct BurstQueue {
-    utilisation: f64,
-}
-
-impl BurstQueue {
-    /// That scale. It is 0 unless the group has random bursts, and time to spare.
-    fn scale(self, group: &Publishers) -> f64 {
-        let has_random_bursts = group.arrival == Arrival::Poisson && group.burst > 1;
-        if has_random_bursts && self.utilisation < MAX_STABLE_UTILISATION {
-            -0.5 / self.utilisation.ln()
-        } else {
-            0.0
-        }
-    }
-
-    /// The messages that all publishers of a group may have queued by chance.
-    fn messages(self, group: &Publishers) -> f64 {
-        // The sum of n exponential lengths has a mean of n, and a standard deviation of its root.
-        let others = f64::from(group.count) - 1.0;
-        let lengths = RARE_QUEUE + others + 3.0 * others.sqrt();
-        lengths * self.scale(group) * f64::from(group.burst)
-    }
-
-    /// How late chance may make the last publisher of a group, in periods between its bursts.
-    fn periods(self, group: &Publishers) -> f64 {
-        let longest = RARE_QUEUE + f64::from(group.count).ln();
-        longest * self.scale(group) * self.utilisation
-    }
 }
 
 impl RunResult {
@@ -161,7 +123,7 @@ impl RunResult {
     }
 
     /// How far behind schedule a group finished; estimated for results that did not record it.
-    fn final_lag_ns(&self, group: &GroupSummary) -> u64 {
+    pub(crate) fn final_lag_ns(&self, group: &GroupSummary) -> u64 {
         let (response, ack) = (&self.series.response_time_ns, &self.series.ack_latency_ns);
         let mut buckets = response.max.iter().zip(&ack.max).rev();
         group
@@ -202,11 +164,9 @@ impl RunResult {
             .map(|group| u64::from(group.count) * u64::from(group.burst.saturating_sub(1)))
             .sum();
         let sent_share = self.open_loop_published().max(1) as f64 / offered.max(1) as f64;
-        let queue = BurstQueue {
-            utilisation: self.stall_time_ns.share / sent_share,
-        };
-        let groups = self.config.publishers.iter();
-        let by_chance: f64 = groups.map(|group| queue.messages(group)).sum();
+        let burst_queue = |index| BurstQueue::of(self, index, sent_share);
+        let queues = (0..self.config.publishers.len()).filter_map(burst_queue);
+        let by_chance: f64 = queues.map(|queue| queue.messages()).sum();
         let backlog = unsent.saturating_sub(last_bursts + by_chance as u64);
         // However short the run, sending less than half of the load misses the schedule.
         let tolerated =
@@ -238,31 +198,12 @@ impl RunResult {
                 |rate| f64::from(settings.burst) / rate * 1e9,
             );
             let lag_ns = self.final_lag_ns(group);
-            let mut queued_periods = queue.periods(settings);
-            // The utilisation is that of all publishers, so other groups must not lend this one their spare time.
-            let scheduled_ns = duration - lag_ns as f64;
-            if queued_periods > 0.0
-                && self.groups.len() > 1
-                && self.fills_its_windows(index, scheduled_ns)
-            {
-                queued_periods = 0.0;
-            }
+            let queued_periods = burst_queue(index).map_or(0.0, |queue| queue.periods());
             let bursts_ns = period * (1.0 + queued_periods);
             (lag_ns as f64 > bursts_ns + outage_ns + slack_ns.max(BACKLOG_FRACTION * duration))
                 .then_some(lag_ns)
         });
         lags.max().map(|lag_ns| ScheduleMiss::Late { lag_ns })
-    }
-
-    /// Whether a group would need nearly all of its windows to send its messages within `scheduled_ns` (Little's law).
-    fn fills_its_windows(&self, index: usize, scheduled_ns: f64) -> bool {
-        let group = &self.groups[index];
-        // The median leaves out the end of a burst, which may wait for the next one without blocking anything.
-        let occupied = group.published as f64 * group.ack_latency_ns.p50 as f64;
-        crate::overflow::window(self, index).is_some_and(|window| {
-            let available = window as f64 * group.publishers as f64 * scheduled_ns;
-            occupied >= MAX_STABLE_UTILISATION * available
-        })
     }
 
     /// The configured total rate, if all open-loop publishers hold theirs over the same period.
