@@ -378,6 +378,9 @@ impl<'a> LiveRun<'a, '_> {
         };
         record.cost = stopwatch.stop(record.summary.totals.published, record.summary.duration_ns);
         let mut result = RunReport::of(RunResult::new(record), &scenario.config);
+        if let Some(doubt) = outcome.retry_doubt {
+            result.warn(Warning::RETRIES_NOT_JUDGED, doubt);
+        }
         if !outcome.is_verified && !outcome.is_partial {
             let why = "a stream has removed messages, so the read-back cannot tell what the command stored; \
                        remove the stream's limits";

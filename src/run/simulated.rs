@@ -13,7 +13,7 @@ use tidegate_driver::watch::floor_recorder;
 use tidegate_model::event::{Event, ExtendedEvent, Observer};
 use tidegate_report::diagram::Explainer;
 use tidegate_report::{RunRecord, RunReport, World};
-use tidegate_scenario::{Lane, Spec, Substrate};
+use tidegate_scenario::{Lane, Spec, Substrate, Warning};
 use tidegate_sim::program::Program;
 use tidegate_sim::{RunControl, Simulated};
 
@@ -87,7 +87,6 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
         outcome.end.as_nanos(),
     );
     let mut notes = sim_notes(&outcome);
-    notes.extend(launcher.as_ref().and_then(Launcher::note));
     notes.extend(command.map(|_| ignored_keys(config)));
     let record = record(World::Sim, scenario, seed, outcome.seen, notes);
     let lane_option = match options.lane {
@@ -110,6 +109,9 @@ pub(super) fn run(scenario: &Spec, options: RunOptions<'_>) -> Result<RunReport,
         ..record
     };
     let mut report = RunReport::simulated(record, streams, config);
+    if let Some(doubt) = launcher.as_ref().and_then(Launcher::retry_doubt) {
+        report.warn(Warning::RETRIES_NOT_JUDGED, doubt);
+    }
     if options.diagram
         && let Some(mut explainer) = Explainer::of(config, &report.violations, &report.stalls)
     {

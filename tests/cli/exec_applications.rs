@@ -104,7 +104,7 @@ fn resume(resumer: &str, words: &str) -> (bool, bool) {
     for wrong in [REPEATED, "publisher-panicked"] {
         assert!(!causes.contains(&wrong), "{words}: {result}");
     }
-    let is_in_doubt = result["notes"].to_string().contains(UNJUDGED);
+    let is_in_doubt = result["warnings"].to_string().contains(UNJUDGED);
     (causes.contains(&SKIPPED), is_in_doubt)
 }
 

@@ -191,9 +191,24 @@ fn retries_are_judged_whatever_their_shape() {
             &format!("{ledger} singly constant"),
         );
         assert_eq!(causes(&result), NONE);
-        let notes = result["notes"].to_string();
-        assert_eq!(notes.contains("cannot be ruled out"), is_doubted, "{notes}");
+        let warnings = result["warnings"].to_string();
+        assert_eq!(
+            warnings.contains("retries-not-judged"),
+            is_doubted,
+            "{warnings}"
+        );
     }
+    let power_loss = format!(
+        "{LOST_PUB_ACK}[[faults]]\naction = 'power-loss'\nrole = 'leader'\nfrom = '500ms'\nuntil = '1s'"
+    );
+    let result = run(&["sim", "--strict"], &power_loss, &ledger)
+        .expect(1)
+        .document();
+    let unmet = result["unmet"].to_string();
+    assert!(
+        unmet.contains("the stream has lost or removed messages"),
+        "{unmet}"
+    );
     let concurrent = format!("{ledger} concurrent");
     let hunt = [
         "hunt",

@@ -67,6 +67,9 @@ impl Warning {
     pub const EXPIRED_UNREAD: &str = "expired-unread";
     /// The catalogue does not state the disk or the sustained bandwidth of a plan's node type.
     pub const ASSUMED_HARDWARE: &str = "assumed-hardware";
+    /// A program may have skipped or repeated messages after a failed batch. That could not be judged, because its messages
+    /// are equal and have no ID, or because the stream lost some.
+    pub const RETRIES_NOT_JUDGED: &str = "retries-not-judged";
 
     pub(crate) const CODES: &[&str] = &[
         Self::LOAD_NOT_CARRIED,
@@ -92,6 +95,7 @@ impl Warning {
         Self::ASSUMED_HARDWARE,
         Self::INGEST_QUEUE_FULL,
         Self::PUBLISH_STALLED,
+        Self::RETRIES_NOT_JUDGED,
     ];
 
     /// Creates a warning.

@@ -11,6 +11,10 @@ use tidegate_scenario::{Config, Publishers};
 
 pub use crate::atomic_traffic::RetryReview;
 
+/// Why retries cannot be judged from the contents of a stream.
+pub(crate) const UNCERTAIN_CONTENTS: &str = "skipped or repeated messages cannot be ruled out, because a batch failed \
+                                             and the stream has lost or removed messages";
+
 /// The error for a program whose traffic had no batch.
 pub const fn nothing_to_judge(config: &Config) -> &'static str {
     if config.follows_atomic_frames() {

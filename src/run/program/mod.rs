@@ -156,9 +156,9 @@ pub(crate) struct Launcher<'a> {
 }
 
 impl Launcher<'_> {
-    /// The note on what the run could not judge.
-    pub(super) fn note(&self) -> Option<String> {
-        self.doubt.get().map(|&note| note.to_owned())
+    /// Why the run could not judge the program's retries.
+    pub(super) fn retry_doubt(&self) -> Option<&'static str> {
+        self.doubt.get().copied()
     }
 
     /// Whose calls drove each batch of the run.

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use super::batch::Batch;
 use super::{AtomicTraffic, Connection};
+use crate::program::UNCERTAIN_CONTENTS;
 use tidegate_model::event::{BatchNumber, Outcome};
 use tidegate_model::nats::error_code::ErrorCode;
 use tidegate_model::nats::header::{HeaderBlock, MESSAGE_ID};
@@ -26,8 +27,6 @@ const DUPLICATE_ID: u16 = ErrorCode::AtomicDuplicate.number();
 
 const EQUAL_MESSAGES: &str = "repeated messages cannot be ruled out, because an atomic batch was stored while in doubt, \
                               and its messages are equal to others; give each message a Nats-Msg-Id";
-const UNCERTAIN_CONTENTS: &str = "skipped or repeated messages cannot be ruled out, because an atomic batch failed and \
-                                  the stream has lost or removed messages";
 
 /// The judgement of a program's retries.
 #[derive(Default)]

@@ -33,6 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(300);
 pub(in crate::run) struct Outcome {
     pub(in crate::run) observed: Observations,
     pub(in crate::run) notes: Vec<String>,
+    /// Why the program's retries could not be judged.
+    pub(in crate::run) retry_doubt: Option<&'static str>,
     /// A signal ended the run.
     pub(in crate::run) is_partial: bool,
     /// The time limit ended the run.
@@ -137,12 +139,11 @@ pub(in crate::run) async fn run(
     };
     let transcript = shared.transcript.into_inner();
     let judged = transcript.judge(&disturbances.events, stored.as_deref());
-    let (observed, doubt) = judged.map_err(|error| refuse(error.to_string()))?;
-    let mut notes = disturbances.notes;
-    notes.extend(doubt.map(str::to_owned));
+    let (observed, retry_doubt) = judged.map_err(|error| refuse(error.to_string()))?;
     Ok(Some(Outcome {
         observed,
-        notes,
+        notes: disturbances.notes,
+        retry_doubt,
         is_partial: false,
         is_unfinished: ended == Ended::TimeLimit,
         is_verified: stored.is_some(),
@@ -155,6 +156,7 @@ fn interrupted(shared: Shared<'_>) -> Option<Outcome> {
     Some(Outcome {
         observed,
         notes: Vec::new(),
+        retry_doubt: None,
         is_partial: true,
         is_unfinished: false,
         is_verified: false,

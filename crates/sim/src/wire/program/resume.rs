@@ -10,6 +10,7 @@ use super::alignment;
 use super::batch::SHORTEST_TIMEOUT;
 use crate::atomic_traffic::identity_of;
 use crate::plain_traffic::{FIRST_API_ERROR, Fate, PlainTraffic};
+use crate::program::UNCERTAIN_CONTENTS;
 use tidegate_core::machine::Time;
 use tidegate_model::event::{BatchNumber, Event, Observer};
 use tidegate_model::nats::error_code::ErrorCode;
@@ -21,8 +22,6 @@ pub(super) type Position = (BatchNumber, u64);
 
 const EQUAL_MESSAGES: &str = "skipped messages cannot be ruled out, because a failed batch lost messages that are \
                               equal to others; give each message a Nats-Msg-Id";
-const UNCERTAIN_CONTENTS: &str = "skipped or repeated messages cannot be ruled out, because a batch failed and the \
-                                  stream has lost or removed messages";
 
 /// What the streams did with the messages of a run.
 #[derive(Default)]
