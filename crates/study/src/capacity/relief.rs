@@ -43,8 +43,9 @@ pub(super) fn verify(
     let Some(overload) = Overload::find(evaluator, scenario, range)? else {
         // Without a capacity, the report speaks only of the closed loop's throughput.
         if range.max_rate_per_second.is_some() && !is_saturated {
-            let note = "the limiting resource is that of a closed loop; it is not confirmed for this load, because no \
-                        run at a higher rate failed on the first seed";
+            range.bottleneck = Bottleneck::default();
+            let note = "no limiting resource is named, because higher rates fail only with some seeds or in long runs, \
+                        so that no upgrade could be tested";
             evaluator.header.note_once(note);
         }
         return Ok(());
