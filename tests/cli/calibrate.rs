@@ -121,6 +121,30 @@ fn with(report: &str, key: &str, value: Value) -> String {
 }
 
 #[test]
+fn a_good_median_does_not_hide_a_missed_setting() {
+    // The calibration predicts about 1,000 msg/s at any flow.
+    let check = |last_rate: f64| {
+        let observations = [(2, 1_000.0), (3, 1_000.0), (7, last_rate)].map(|(flow, rate)| {
+            let mut report: Value = serde_json::from_str(&report(true, &[rate])).unwrap();
+            let mut observation = report["measurements"]["observations"][0].take();
+            observation["flow"] = json!(flow);
+            observation
+        });
+        let measured = with(&report(true, &[]), "observations", json!(observations));
+        let sandbox = Sandbox::with(&[("check.json", &measured), ("c.toml", SLOW)]);
+        let done = run(&sandbox, "calibrate --reuse check.json --check c.toml");
+        done.expect(0).out
+    };
+    assert!(!check(1_400.0).contains("poor-fit"));
+    for rate in [300.0, 4_000.0] {
+        let out = check(rate);
+        let words = out.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("(warnings: poor-fit)"), "{out}");
+        assert!(words.contains("7/2\"; measure such loads"), "{out}");
+    }
+}
+
+#[test]
 fn drift_yields_no_calibration() {
     let drifting = with(
         &report(false, &[2_000.0]),

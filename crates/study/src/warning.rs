@@ -16,3 +16,5 @@ pub(crate) const REGRESSION: &str = "regression";
 /// No run of `tune` or `capacity` lasted until the load starts its second batch or sets its last header, so the answer is
 /// confirmed only for the time before that.
 pub(crate) const LOAD_PARTLY_TESTED: &str = "load-partly-tested";
+/// A calibration misses the throughput of a measured setting by more than a factor of two, so it is no guide to such loads.
+pub(crate) const POOR_FIT: &str = "poor-fit";

@@ -10,6 +10,8 @@ use super::measure::{Figures, Measurements, Metric, Observation, P50, P99, THROU
 
 /// Settings whose live figures differ by more than this factor have a clear order.
 pub(super) const DISTINCT: f64 = 1.2;
+/// Figures are typically off by this factor without any calibration.
+const UNCALIBRATED_FACTOR: f64 = 2.0;
 
 /// The medians of one setting in both worlds.
 #[derive(Serialize, JsonSchema)]
@@ -38,6 +40,28 @@ impl Point {
     pub(super) fn error(&self, metric: Metric) -> f64 {
         metric(&self.simulated) / metric(&self.live) - 1.0
     }
+}
+
+/// Names the closed loops whose throughput is predicted no better than without a calibration.
+pub(super) fn poor_fit(points: &[Point]) -> Option<String> {
+    let useful = UNCALIBRATED_FACTOR.recip()..=UNCALIBRATED_FACTOR;
+    let mut misses = Vec::new();
+    for point in points.iter().filter(|point| point.closed_loop) {
+        let ratio = 1.0 + point.error(THROUGHPUT);
+        if !useful.contains(&ratio) {
+            misses.push(format!(
+                "{ratio:.2} times the real one for \"{}\"",
+                point.setting
+            ));
+        }
+    }
+    if misses.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the simulated throughput is {}; measure such loads with `tidegate live` instead",
+        misses.join(", and ")
+    ))
 }
 
 /// The relative errors of one metric over all settings.

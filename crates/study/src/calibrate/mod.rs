@@ -22,6 +22,7 @@ pub use self::measure::Measurements;
 use self::measure::{Figures, Observation, THROUGHPUT};
 pub(crate) use self::parameters::one_way_latency;
 use crate::header::Header;
+use crate::warning::POOR_FIT;
 use crate::{Evaluator, Forecast, StudyError, Trial};
 
 /// The scenario from which all cases are derived.
@@ -319,10 +320,16 @@ fn compare(
     if !is_check {
         header.calibration = None;
     }
+    let problem = noise(&measurements).or(misfit);
+    if problem.is_none()
+        && let Some(misses) = accuracy::poor_fit(&points)
+    {
+        header.warn(POOR_FIT, &misses);
+    }
     Ok(Comparison {
         header,
         is_check,
-        problem: noise(&measurements).or(misfit),
+        problem,
         accuracy,
         points,
         scaling,
