@@ -300,16 +300,36 @@ fn no_group_borrows_the_spare_time_of_another() {
 #[test]
 fn idle_publishers_do_not_make_bursts_an_overload() {
     // The window carries 132 msg/s.
-    let group = "[[publishers]]\nclient = 'async'\nin_flight = 8\nstop = '20s'";
+    let group =
+        "[[publishers]]\nclient = 'async'\nin_flight = 8\narrival = 'poisson'\nstop = '20s'";
     let passes = |rate: u32| {
         let text = format!(
             "network.latency = '30ms'\n{group}\nname = 'idle'\ncount = 8\nrate_per_second = 5\n\
-             {group}\nname = 'bursty'\narrival = 'poisson'\nburst = 30\nrate_per_second = {rate}"
+             {group}\nname = 'bursty'\nburst = 30\nrate_per_second = {rate}"
         );
         passing_seeds(&Sandbox::with(&[("s.toml", &text)]), "s.toml")
     };
-    assert_eq!(passes(85), 60);
+    assert_eq!(passes(90), 60);
     assert_eq!(passes(170), 0);
+}
+
+#[test]
+fn an_unconfirmed_limit_is_not_named() {
+    let load = "--client async --in-flight 8 --rtt 60ms --rate 40 --set arrival=poisson --set burst=8 --duration 3s \
+                --slo max<250ms";
+    let study = |seed: u32| {
+        json(
+            &Sandbox::new(),
+            &format!("capacity {load} --seed {seed}"),
+            0,
+        )
+    };
+    // The short runs of seed 1 pass well above the capacity, so they cannot show what an upgrade gains.
+    let lucky = study(1);
+    assert!(lucky["limited_by"].is_null(), "{lucky}");
+    let notes = lucky["notes"].to_string();
+    assert!(notes.contains("No limiting resource is named"), "{notes}");
+    assert_eq!(study(2)["limited_by"], "window");
 }
 
 #[test]
