@@ -313,23 +313,111 @@ fn idle_publishers_do_not_make_bursts_an_overload() {
     assert_eq!(passes(170), 0);
 }
 
+/// Each burst fills the window, so the latency depends on how many bursts happen to come together.
+const RARE_QUEUES: &str =
+    "--client async --in-flight 8 --rtt 60ms --set arrival=poisson --set burst=8";
+
 #[test]
-fn an_unconfirmed_limit_is_not_named() {
-    let load = "--client async --in-flight 8 --rtt 60ms --rate 40 --set arrival=poisson --set burst=8 --duration 3s \
-                --slo max<250ms";
-    let study = |seed: u32| {
+fn limit_is_tested_with_a_seed_that_fails() {
+    // The first short run of most of these studies passes well above the capacity.
+    for seed in 1..=6 {
+        let command =
+            format!("capacity {RARE_QUEUES} --rate 40 --duration 3s --slo max<250ms --seed {seed}");
+        let found = json(&Sandbox::new(), &command, 0);
+        assert_eq!(found["limited_by"], "window", "{command}");
+    }
+}
+
+#[test]
+fn advised_duration_samples_the_tail() {
+    let sandbox = Sandbox::new();
+    let load = format!("{RARE_QUEUES} --slo p99.9<250ms");
+    let capacity = |duration: &str, code| {
         json(
-            &Sandbox::new(),
-            &format!("capacity {load} --seed {seed}"),
-            0,
+            &sandbox,
+            &format!("capacity {load} --rate 25 --duration {duration} --strict"),
+            code,
         )
     };
-    // The short runs of seed 1 pass well above the capacity, so they cannot show what an upgrade gains.
-    let lucky = study(1);
-    assert!(lucky["limited_by"].is_null(), "{lucky}");
-    let notes = lucky["notes"].to_string();
-    assert!(notes.contains("No limiting resource is named"), "{notes}");
-    assert_eq!(study(2)["limited_by"], "window");
+    let for_an_hour = |found: &Value| {
+        let rate = number(&found["max_rate_per_second"]);
+        run(
+            &sandbox,
+            &format!("sim {load} --rate {rate} --duration 1h --seed 100"),
+        )
+    };
+    let short = capacity("3s", 1);
+    for_an_hour(&short).expect(1);
+    let notes = short["notes"].to_string();
+    let (_, advice) = notes.split_once("may miss it; use --duration ").unwrap();
+    let (duration, _) = advice.split_once(',').unwrap();
+    for_an_hour(&capacity(duration, 0)).expect(0);
+}
+
+#[test]
+fn no_study_confirms_the_maximum_of_random_arrivals() {
+    for study in [
+        "tune",
+        "tune --vary rtt=5ms,10ms",
+        "capacity --flow 5 --rtt 10ms",
+        "plan --quick --max-age 1h",
+    ] {
+        for (arrival, slo, warns) in [
+            ("poisson", "max", true),
+            ("poisson", "p99", false),
+            ("constant", "max", false),
+        ] {
+            let command = format!(
+                "{study} --rate 500 --duration 2s --set arrival={arrival} --slo {slo}<100ms"
+            );
+            let out = run(&Sandbox::new(), &command).expect(0).out;
+            let answer = out.lines().next().unwrap();
+            assert_eq!(
+                answer.contains("tail-not-sampled"),
+                warns,
+                "{command}: {out}"
+            );
+        }
+    }
+}
+
+#[test]
+fn need_within_the_guard_band_is_called_close() {
+    let sandbox = Sandbox::new();
+    let load = "--flow 20 --rtt 20ms --duration 2s --slo p99<100ms";
+    let max =
+        number(&json(&sandbox, &format!("capacity {load} --rate 1k"), 0)["max_rate_per_second"]);
+    for (factor, is_close) in [(1.005, true), (1.3, false)] {
+        let load = format!("{load} --rate {:.0}", factor * max);
+        let out = run(&sandbox, &format!("capacity {load} --strict"))
+            .expect(1)
+            .out;
+        assert_eq!(out.contains("This is close"), is_close, "{out}");
+        run(&sandbox, &format!("sim {load} --strict")).expect((!is_close).into());
+    }
+}
+
+#[test]
+fn tune_does_not_deny_a_margin_that_holds_narrowly() {
+    // With 20 ms and three outstanding acks, a flow of 10 carries just under 1,500 msg/s.
+    let sandbox = Sandbox::new();
+    for (rate, reason, code) in [(980, "is not sure to carry", 0), (1050, "cannot carry", 1)] {
+        let out = run(
+            &sandbox,
+            &format!("tune --rtt 20ms --rate {rate} --margin 50%,0"),
+        )
+        .expect(0)
+        .out;
+        assert!(
+            out.contains(&format!("flow 10 {reason} 50 % more load")),
+            "{out}"
+        );
+        let heavier = format!(
+            "sim --rtt 20ms --flow 10 --outstanding-acks 3 --duration 1m --strict --rate {}",
+            rate * 3 / 2
+        );
+        run(&sandbox, &heavier).expect(code);
+    }
 }
 
 #[test]

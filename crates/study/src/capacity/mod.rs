@@ -269,6 +269,11 @@ fn survey(
         subject
             .late_events
             .warn_if_unreached(&mut evaluator.header, &run, max);
+        let carried = range
+            .top
+            .as_ref()
+            .map_or(max, |top| top.throughput_per_second);
+        workload::warn_if_tail_unsampled(&mut evaluator.header, &run.config, carried);
     }
     let next_rate = range.unguarded.map(|rate| rate / STEP);
     let full_stream = subject.full_load.zip(next_rate);
@@ -287,7 +292,7 @@ fn survey(
             bottleneck::by_experiment(evaluator, timed, run_length)?
         };
         if !evaluator.is_live() {
-            relief::verify(evaluator, timed, range)?;
+            relief::verify(evaluator, &subject, range)?;
         }
         if let Some(top) = &range.top {
             range.bottleneck.locate(subject.baseline, top);

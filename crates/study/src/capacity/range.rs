@@ -6,7 +6,7 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::{Arrival, Spec};
 
 use super::bottleneck::Bottleneck;
-use super::search::{LowerEnd, Parameters, Probe, Search};
+use super::search::{LowerEnd, Parameters, Probe, Search, by_rate};
 use crate::confirmation::LONG_RUN;
 use crate::estimate::Estimate;
 use crate::limit::{Check, ConfirmedLimit, LimitSearch, STEP, Variant, round_down};
@@ -114,7 +114,7 @@ impl Subject<'_> {
         self.full_load.map_or(f64::INFINITY, FullLoad::highest_rate)
     }
 
-    fn variant(&self, rate: f64, is_long: bool, turn: usize) -> Spec {
+    pub(super) fn variant(&self, rate: f64, is_long: bool, turn: usize) -> Spec {
         let scenario = workload::at_rate(self.scenario, rate);
         let scenario = if is_long {
             let stretch = self.late_events.stretch(&scenario, rate);
@@ -223,7 +223,10 @@ impl Range {
                 if search.needs_only_verdict(rate) {
                     trial = trial.stopping_early(&evaluator.slo);
                 }
-                let probe = Probe::new(rate, evaluator.run_trial(trial)?);
+                let probe = Probe {
+                    repeat: searches.len(),
+                    ..Probe::new(rate, evaluator.run_trial(trial)?)
+                };
                 self.probes.push(probe.clone());
                 search.probes.push(probe);
             }
@@ -375,6 +378,7 @@ impl Range {
             .extend(log.into_iter().map(|(check, sample)| Probe {
                 is_long: check.is_long,
                 seed: Some(evaluator.seed_of(scenario, check.repeat)),
+                repeat: check.repeat,
                 ..Probe::new(check.value, sample)
             }));
         limit
@@ -412,12 +416,13 @@ impl Range {
         self.need_met = self.need_met.min(healthy.need_met);
     }
 
-    /// The lowest rate above the maximum at which a run failed.
-    pub(super) fn lowest_failing_rate(&self) -> Option<f64> {
+    /// The failed run with the lowest rate above the maximum.
+    pub(super) fn lowest_failure(&self) -> Option<&Probe> {
         let max = self.max_rate_per_second?;
         let failed = self.runs().filter(|probe| !probe.meets_slo());
-        let rates = failed.map(|probe| probe.rate_per_second);
-        rates.filter(|rate| *rate > max).reduce(f64::min)
+        failed
+            .filter(|probe| probe.rate_per_second > max)
+            .min_by(by_rate)
     }
 
     pub(super) fn runs(&self) -> impl Iterator<Item = &Probe> {

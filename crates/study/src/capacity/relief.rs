@@ -3,15 +3,17 @@
 //! A closed loop shows what limits a steady, uniform load. It has no faults, its fastest groups dominate it, and it does
 //! not wait for consumers. Any other load is therefore run at a rate that fails, with one resource doubled at a time.
 
+use std::collections::BTreeSet;
+
 use tidegate_scenario::{ClientKind, Discard, Publishers, Spec};
 
 use super::bottleneck::{Bottleneck, CLEAR_GAIN};
-use super::range::Range;
+use super::range::{Range, Subject};
 use super::resource::{Resource, double_window};
 use super::search::by_rate;
 use crate::document::rate;
 use crate::sample::Status;
-use crate::{Evaluator, StudyError, workload};
+use crate::{Evaluator, StudyError};
 
 /// A capacity of this share of the closed-loop throughput has the same limit, unless consumers set it.
 const NEAR_SATURATION: f64 = 0.8;
@@ -24,6 +26,8 @@ const MAX_GROUPS: usize = 8;
 struct Overload {
     scenario: Spec,
     rate: f64,
+    /// The index of the seed with which it fails.
+    repeat: usize,
     /// The worst status with which an upgrade counts as a relief.
     acceptable: Status,
 }
@@ -31,21 +35,22 @@ struct Overload {
 /// Confirms the resource that the closed loop has named, or replaces it.
 pub(super) fn verify(
     evaluator: &mut Evaluator<'_>,
-    scenario: &Spec,
+    subject: &Subject<'_>,
     range: &mut Range,
 ) -> Result<(), StudyError> {
+    let scenario = subject.scenario;
     let config = &scenario.config;
     let rates = range.max_rate_per_second.zip(range.saturation_per_second);
     let is_saturated = rates.is_some_and(|(max, saturation)| max >= NEAR_SATURATION * saturation);
     if is_saturated && !config.simulates_consumers() {
         return Ok(());
     }
-    let Some(overload) = Overload::find(evaluator, scenario, range)? else {
+    let Some(overload) = Overload::find(evaluator, subject, range)? else {
         // Without a capacity, the report speaks only of the closed loop's throughput.
         if range.max_rate_per_second.is_some() && !is_saturated {
             range.bottleneck = Bottleneck::default();
-            let note = "no limiting resource is named, because higher rates fail only with some seeds or in long runs, \
-                        so that no upgrade could be tested";
+            let note = "no limiting resource is named, because no run clearly above the capacity failed, so that no upgrade \
+                        could be tested";
             evaluator.header.note_once(note);
         }
         return Ok(());
@@ -99,29 +104,37 @@ fn candidates(scenario: &Spec, named: Option<Resource>) -> Vec<Resource> {
 
 impl Overload {
     /// Clearly above the capacity. If no rate holds, the lowest one at which the load fell behind.
+    ///
+    /// It has the seed of a run that failed, since a rare burst may set the capacity.
     fn find(
         evaluator: &mut Evaluator<'_>,
-        scenario: &Spec,
+        subject: &Subject<'_>,
         range: &Range,
     ) -> Result<Option<Self>, StudyError> {
-        let (start, acceptable) = if range.max_rate_per_second.is_some() {
-            let failing = range.lowest_failing_rate();
-            (failing.map(|rate| rate * (1.0 + CLEAR_GAIN)), Status::Ok)
+        let (failure, factor, acceptable) = if range.max_rate_per_second.is_some() {
+            (range.lowest_failure(), 1.0 + CLEAR_GAIN, Status::Ok)
         } else {
             let probes = range.probes.iter();
             let behind = probes.filter(|probe| probe.sample.status == Status::Overloaded);
-            let lowest = behind.min_by(by_rate);
-            (lowest.map(|probe| probe.rate_per_second), Status::MissesSlo)
+            (behind.min_by(by_rate), 1.0, Status::MissesSlo)
         };
-        let rates = std::iter::successors(start, |rate| Some(rate * (1.0 + CLEAR_GAIN)));
-        for rate in rates.take(MAX_RAISES) {
-            let overload = Self {
-                scenario: workload::at_rate(scenario, rate),
-                rate,
-                acceptable,
-            };
-            if !overload.is_relieved(evaluator, &overload.scenario)? {
-                return Ok(Some(overload));
+        let Some(failure) = failure else {
+            return Ok(None);
+        };
+        // Short runs are cheaper, and usually fail too at a higher rate.
+        for is_long in BTreeSet::from([false, failure.is_long]) {
+            let mut rate = factor * failure.rate_per_second;
+            for _ in 0..MAX_RAISES {
+                let overload = Self {
+                    scenario: subject.variant(rate, is_long, 0),
+                    rate,
+                    repeat: failure.repeat,
+                    acceptable,
+                };
+                if !overload.is_relieved(evaluator, &overload.scenario)? {
+                    return Ok(Some(overload));
+                }
+                rate *= 1.0 + CLEAR_GAIN;
             }
         }
         Ok(None)
@@ -132,7 +145,7 @@ impl Overload {
         evaluator: &mut Evaluator<'_>,
         upgraded: &Spec,
     ) -> Result<bool, StudyError> {
-        Ok(evaluator.run_one(upgraded, 0)?.status <= self.acceptable)
+        Ok(evaluator.run_one(upgraded, self.repeat)?.status <= self.acceptable)
     }
 
     /// The group whose window alone is enough to double.

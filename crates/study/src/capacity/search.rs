@@ -20,6 +20,9 @@ pub(super) struct Probe {
     /// The seed of a run that checks a rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) seed: Option<u64>,
+    /// The index of its seed.
+    #[serde(skip)]
+    pub(super) repeat: usize,
     #[serde(flatten)]
     pub(super) sample: Sample,
 }
@@ -31,6 +34,7 @@ impl Probe {
             rate_per_second,
             is_long: false,
             seed: None,
+            repeat: 0,
             sample,
         }
     }

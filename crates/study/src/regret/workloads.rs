@@ -208,6 +208,10 @@ pub(super) fn complete(
             one.full_load = FullLoad::of(&one.scenario, &studied);
             one.scenario = studied;
         }
+        let run = &one.scenario.config;
+        if let Some(rate) = workload::total_rate(run) {
+            workload::warn_if_tail_unsampled(&mut evaluator.header, run, rate);
+        }
     }
     Ok(())
 }

@@ -204,6 +204,8 @@ impl Review {
                 &search.scenario,
                 throughput,
             );
+            let run = &search.scenario.config;
+            workload::warn_if_tail_unsampled(&mut evaluator.header, run, throughput);
             for setting in BTreeSet::from([best, search.baselines[0]]) {
                 search.measure_loss(evaluator, setting)?;
             }

@@ -3,6 +3,8 @@
 use tidegate_report::text::count;
 use tidegate_scenario::Config;
 
+use super::limits::GUARD;
+use super::margin::{Margin, Stress};
 use super::ranking::{Candidate, HEADROOM, NEGLIGIBLE, THROUGHPUT_SLACK};
 use super::search::Search;
 use super::setting::{FlowBudget, MAX_OUTSTANDING_ACKS, Setting};
@@ -133,13 +135,11 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> Option<Stri
         Status::Overloaded => "cannot carry the load".to_owned(),
         Status::MissesSlo => "misses the SLO".to_owned(),
         Status::Ok if other.fails_under.is_some() => {
-            format!(
-                "cannot carry {}",
-                search.required.describe(other.fails_under?)
-            )
+            shortfall(search, other, search.required, other.fails_under?)
         }
         Status::Ok if search.needs_headroom && other.has_headroom == Some(false) => {
-            format!("cannot carry {:.0} % more load", HEADROOM * 100.0)
+            let headroom = Margin::NONE.with_factor(Stress::Load, 1.0 + HEADROOM);
+            shortfall(search, other, headroom, Stress::Load)
         }
         Status::Ok if !search.is_open_loop() && !search.confirmed().accepts(other) => format!(
             "gives up more than {:.0} % of the best throughput",
@@ -154,6 +154,17 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> Option<Stri
         }
         Status::Ok => "adds queueing delay".to_owned(),
     })
+}
+
+/// Why a setting lacks a part of `margin`.
+fn shortfall(search: &Search, other: &Candidate, margin: Margin, stress: Stress) -> String {
+    let stressed = margin.describe(stress);
+    // The ceiling comes from one short run, and rules a setting out with a guard band.
+    if GUARD * search.ceiling(other, stress) < margin.factor(stress) {
+        format!("cannot carry {stressed}")
+    } else {
+        format!("is not sure to carry {stressed}")
+    }
 }
 
 /// Explains a load that no window can carry at the measured round-trip time.

@@ -6,6 +6,7 @@ mod full_load;
 mod late_events;
 mod length;
 mod rate;
+mod tail;
 
 use statrs::distribution::{ContinuousCDF as _, Normal};
 use tidegate_core::machine::Time;
@@ -21,6 +22,7 @@ pub(crate) use self::length::{
     restart_flags, saturated_for, seconds, stretched, timed,
 };
 pub(crate) use self::rate::{at_rate, forecast, most_messages, scaled, total_rate};
+pub(crate) use self::tail::warn_if_tail_unsampled;
 
 pub(crate) fn is_open_loop(config: &Config) -> bool {
     config

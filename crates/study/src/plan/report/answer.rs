@@ -32,7 +32,7 @@ impl Plan {
         let parts: Vec<_> = parts.into_iter().flatten().collect();
         document.answer = format!("{label}: {}", parts.join(", "));
         document.success = best.confirmed;
-        document.warnings.clone_from(&best.warnings);
+        document.warnings.extend_from_slice(&best.warnings);
         let finding = self
             .projections
             .failover

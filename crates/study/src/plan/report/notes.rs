@@ -8,6 +8,7 @@ use crate::header::Header;
 use crate::plan::problem::Problem;
 use crate::plan::verify::Passed;
 use crate::plan::{Request, Survive, checks, counted};
+use crate::workload;
 
 /// The earlier notes concern the load as written, and not the planned cluster.
 pub(in crate::plan) fn replace_notes(
@@ -43,6 +44,7 @@ pub(in crate::plan) fn replace_notes(
             problem.quiet_rate_name()
         ));
         header.note_run_length(&scenario.config);
+        workload::warn_if_tail_unsampled(header, &scenario.config, problem.rate);
         let calibration = scenario.calibration();
         let outside = calibration.and_then(|it| scenario.config.extrapolation(it));
         let warnings = scenario.warnings(None).into_iter();
