@@ -9,6 +9,7 @@
 mod brute_force;
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Instant;
 
 use brute_force::study;
@@ -34,7 +35,7 @@ const LOADS: [&str; 4] = [
 const PAIRS: usize = 7;
 const MIN_SPEED: f64 = 0.7;
 
-fn main() {
+fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let given = arguments.iter().skip_while(|it| *it != "--binary").nth(1);
     let binary = PathBuf::from(given.map_or(env!("CARGO_BIN_EXE_tidegate"), String::as_str));
@@ -50,7 +51,11 @@ fn main() {
         .filter(|(_, part)| !part(&binary))
         .map(|it| it.0)
         .collect();
-    assert!(missed.is_empty(), "missed: {missed:?}");
+    if missed.is_empty() {
+        return ExitCode::SUCCESS;
+    }
+    println!("MISSED: {}", missed.join(", "));
+    ExitCode::FAILURE
 }
 
 fn against_brute_force(binary: &Path) -> bool {

@@ -1,6 +1,6 @@
 //! Accuracy and speed of `tune` and `capacity`, against brute force by `sweep`. Fails if an answer is off.
 
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use serde_json::Value;
@@ -82,7 +82,10 @@ fn check_tune(workload: &str, rate: Option<f64>, max_flow: u32) -> bool {
         tuned["runs"],
         at(1.0)
     );
-    error <= 0.05 && throughput(found) >= 0.99 * bar
+    meets(
+        "a p99 within 5 % of the best, at nearly the best throughput",
+        error <= 0.05 && throughput(found) >= 0.99 * bar,
+    )
 }
 
 /// Compares each end with a scan in steps of 0.5 % over ±10 %: with the rate before the scan's first
@@ -121,13 +124,30 @@ fn check_capacity(workload: &str, publishers: f64) -> bool {
         "capacity  min {min:+.1?} %  max {max:+.1?} %  {probes} probes  {}  {seconds:.1} s  {workload}",
         found["limited_by"]
     );
-    // The maximum must hold on other seeds too, which `answers` checks, so it lies below this seed's.
-    min.iter().all(|error| error.abs() <= 3.0)
-        && max.iter().all(|error| (-10.0..=0.0).contains(error))
-        && probes < 16
+    let targets = [
+        meets(
+            "a minimum within 3 % of the scan's",
+            min.iter().all(|error| error.abs() <= 3.0),
+        ),
+        // The maximum must hold on other seeds too, which `answers` checks, so it lies below this seed's.
+        meets(
+            "a maximum up to 10 % below the scan's",
+            max.iter().all(|error| (-10.0..=0.0).contains(error)),
+        ),
+        meets("fewer than 16 probes", probes < 16),
+    ];
+    !targets.contains(&false)
 }
 
-fn main() {
+/// Prints a missed target below the line of its case.
+fn meets(target: &str, is_met: bool) -> bool {
+    if !is_met {
+        println!("  MISSED: {target}");
+    }
+    is_met
+}
+
+fn main() -> ExitCode {
     let checks = [
         check_tune(FORTY, None, 12),
         check_tune(
@@ -177,8 +197,9 @@ fn main() {
     println!("not judged:");
     check_capacity(&format!("{FORTY} --slo p99<50ms"), 40.0);
     check_capacity(&format!("{FORTY} {POISSON} --slo p99<50ms"), 40.0);
-    assert!(
-        checks.iter().all(|ok| *ok),
-        "an answer is too far from brute force: {checks:?}"
-    );
+    if checks.contains(&false) {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    }
 }
