@@ -92,14 +92,15 @@ impl Grid {
         rivals
     }
 
-    /// The settings halfway between `best` and its nearest neighbours among `known`.
+    /// The settings halfway between `best` and its nearest neighbours among `known`, which need not include it.
     fn bisect(&self, best: Candidate, known: impl Iterator<Item = Candidate>) -> Vec<Candidate> {
         let Some((flow, acks)) = best.window() else {
             return Vec::new();
         };
         let row = known.filter_map(Candidate::window);
         let flows: BTreeSet<_> = row.filter(|it| it.1 == acks).map(|it| it.0).collect();
-        let neighbours = [flows.range(..flow).next_back(), flows.range(flow..).nth(1)];
+        let higher = flows.iter().find(|other| **other > flow);
+        let neighbours = [flows.range(..flow).next_back(), higher];
         let middles = neighbours.into_iter().flatten().filter_map(|&other| {
             let flow = bisect::flow_between(flow, other, self.resolution)?;
             Some(Candidate::Client { flow, acks })
@@ -262,6 +263,29 @@ fn settle_optima(
             || matrix.measure(evaluator, optima, matrix.repeats)?;
         if !has_run {
             return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The search ends only when no rival is left.
+    #[test]
+    fn rivals_are_untried() {
+        let grid = Grid {
+            flows: vec![1, 3, 10, 11, 12, 13, 30],
+            resolution: 1.05,
+            is_fine: true,
+        };
+        let known: BTreeSet<Candidate> = grid.config().into_iter().collect();
+        for flow in 1..=30 {
+            let rivals = grid.rivals(Candidate::Client { flow, acks: 3 }, &known);
+            assert!(
+                rivals.iter().all(|rival| !known.contains(rival)),
+                "flow {flow}"
+            );
         }
     }
 }
