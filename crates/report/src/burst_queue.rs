@@ -36,18 +36,23 @@ impl<'a> BurstQueue<'a> {
         // The sum of n exponential lengths has a mean of n, and a standard deviation of its root.
         let others = f64::from(self.group.count) - 1.0;
         let lengths = RARE_QUEUE + others + 3.0 * others.sqrt();
-        lengths * self.scale() * f64::from(self.group.burst)
+        lengths * scale(self.utilisation) * f64::from(self.group.burst)
     }
 
     /// How late chance may make the last publisher of the group, in periods between its bursts.
     pub(crate) fn periods(&self) -> f64 {
         let longest = RARE_QUEUE + f64::from(self.group.count).ln();
-        longest * self.scale() * self.utilisation
+        longest * scale(self.utilisation) * self.utilisation
     }
+}
 
-    fn scale(&self) -> f64 {
-        -0.5 / self.utilisation.ln()
-    }
+fn scale(utilisation: f64) -> f64 {
+    -0.5 / utilisation.ln()
+}
+
+/// The bursts that chance may leave in a single queue that is not overloaded.
+pub(crate) fn longest_stable_queue() -> f64 {
+    RARE_QUEUE * scale(MAX_STABLE_UTILISATION)
 }
 
 /// Estimates the share of its schedule for which a group was blocked. A result has only the time of all publishers.
@@ -66,10 +71,10 @@ fn blocked_share(run: &RunResult, index: usize) -> f64 {
     // By Little's law, this much of its windows was in use. The median leaves out the end of a burst, which may wait for
     // the next one without blocking anything.
     let occupied = measured.published as f64 * measured.ack_latency_ns.p50 as f64;
-    let fills_its_windows = crate::overflow::window(run, index).is_some_and(|window| {
-        occupied >= MAX_STABLE_UTILISATION * window as f64 * scheduled_ns(start_ns)
+    let occupancy = crate::overflow::window(run, index).map_or(0.0, |window| {
+        occupied / (window as f64 * scheduled_ns(start_ns)).max(1.0)
     });
-    if fills_its_windows {
+    if occupancy >= MAX_STABLE_UTILISATION {
         return 1.0;
     }
     // Idle publishers lower the mean. A group certainly has time to spare if it has so even with every wait charged to it.
@@ -77,6 +82,6 @@ fn blocked_share(run: &RunResult, index: usize) -> f64 {
     if at_most < MAX_STABLE_UTILISATION {
         at_most
     } else {
-        mean
+        mean.max(occupancy)
     }
 }

@@ -24,6 +24,7 @@ mod real_server;
 mod result;
 mod run_document;
 mod run_report;
+mod server_queue;
 mod set;
 mod slo;
 mod soak;

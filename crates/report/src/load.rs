@@ -5,6 +5,7 @@ use tidegate_scenario::facade::Publishers;
 use tidegate_scenario::{Arrival, ClientKind};
 
 use crate::burst_queue::BurstQueue;
+use crate::server_queue::ServerQueue;
 use crate::{RunResult, World};
 
 /// A final backlog of up to this fraction of the load is not overload.
@@ -23,6 +24,8 @@ pub(crate) enum ScheduleMiss {
     Unsent { unsent: u64, offered: u64 },
     /// The last message was sent long after it was due.
     Late { lag_ns: u64 },
+    /// The messages were sent in time, but the last was acknowledged long after that.
+    Queued { drain_ns: u64 },
 }
 
 fn is_open(group: &Publishers) -> bool {
@@ -167,7 +170,15 @@ impl RunResult {
         let burst_queue = |index| BurstQueue::of(self, index, sent_share);
         let queues = (0..self.config.publishers.len()).filter_map(burst_queue);
         let by_chance: f64 = queues.map(|queue| queue.messages()).sum();
-        let backlog = unsent.saturating_sub(last_bursts + by_chance as u64);
+        let mut allowance = last_bursts + by_chance as u64;
+        let server_queue = ServerQueue::growing(self);
+        if let Some(shared) = server_queue
+            .as_ref()
+            .and_then(ServerQueue::tolerated_unsent)
+        {
+            allowance = allowance.min(shared as u64);
+        }
+        let backlog = unsent.saturating_sub(allowance);
         // However short the run, sending less than half of the load misses the schedule.
         let tolerated =
             (slack_ns / self.load_duration_ns().max(1) as f64).clamp(BACKLOG_FRACTION, 0.5);
@@ -203,11 +214,16 @@ impl RunResult {
             (lag_ns as f64 > bursts_ns + outage_ns + slack_ns.max(BACKLOG_FRACTION * duration))
                 .then_some(lag_ns)
         });
-        lags.max().map(|lag_ns| ScheduleMiss::Late { lag_ns })
+        if let Some(lag_ns) = lags.max() {
+            return Some(ScheduleMiss::Late { lag_ns });
+        }
+        let slack_ns = slack_ns.max(BACKLOG_FRACTION * self.load_duration_ns() as f64);
+        let drain_ns = server_queue?.excessive_drain_ns(slack_ns)?;
+        Some(ScheduleMiss::Queued { drain_ns })
     }
 
     /// The configured total rate, if all open-loop publishers hold theirs over the same period.
-    fn constant_rate(&self) -> Option<f64> {
+    pub(crate) fn constant_rate(&self) -> Option<f64> {
         let open = || self.config.publishers.iter().filter(|group| is_open(group));
         let period = |group: &Publishers| {
             let messages = f64::from(group.messages) * f64::from(group.batches);
@@ -245,10 +261,12 @@ impl RunResult {
                 Some(ScheduleMiss::Unsent { offered, .. }) => {
                     mean(offered, self.load_duration_ns())
                 }
-                Some(ScheduleMiss::Late { lag_ns }) => mean(
-                    self.open_loop_published(),
-                    self.load_duration_ns().saturating_sub(lag_ns),
-                ),
+                Some(ScheduleMiss::Late { lag_ns } | ScheduleMiss::Queued { drain_ns: lag_ns }) => {
+                    mean(
+                        self.open_loop_published(),
+                        self.load_duration_ns().saturating_sub(lag_ns),
+                    )
+                }
                 None => Some(self.throughput.published_per_second - self.background_per_second()),
             })?;
         (self.is_open_loop() && rate > 0.0).then(|| rounded(rate, 3))

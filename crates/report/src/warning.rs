@@ -149,6 +149,10 @@ fn load_not_carried(run: &RunResult) -> Option<String> {
             "publishers could not sustain the offered rate and finished {} behind schedule",
             duration(lag_ns)
         ),
+        ScheduleMiss::Queued { drain_ns } => format!(
+            "messages piled up in flight throughout the run, and the last was acknowledged {} after the load had ended",
+            duration(drain_ns)
+        ),
     })
 }
 
