@@ -55,6 +55,7 @@ mod serve_guide;
 mod serve_hostile;
 mod serve_live;
 mod served;
+mod short_runs;
 mod signals;
 mod sim;
 mod study;

@@ -8,16 +8,16 @@ use crate::sandbox::{CommandOutput, Sandbox};
 
 const KILL: &str = r#"--set faults=[{action="kill",role="leader",from="2s",until="5s"}]"#;
 
-fn run(sandbox: &Sandbox, command: &str) -> CommandOutput {
+pub(crate) fn run(sandbox: &Sandbox, command: &str) -> CommandOutput {
     sandbox.run(&command.split_whitespace().collect::<Vec<_>>())
 }
 
-fn json(sandbox: &Sandbox, command: &str, code: i32) -> Value {
+pub(crate) fn json(sandbox: &Sandbox, command: &str, code: i32) -> Value {
     let output = run(sandbox, &format!("{command} --json"));
     output.expect(code).document()
 }
 
-fn number(value: &Value) -> f64 {
+pub(crate) fn number(value: &Value) -> f64 {
     value.as_f64().unwrap()
 }
 
@@ -314,7 +314,7 @@ fn idle_publishers_do_not_make_bursts_an_overload() {
 }
 
 /// Each burst fills the window, so the latency depends on how many bursts happen to come together.
-const RARE_QUEUES: &str =
+pub(crate) const RARE_QUEUES: &str =
     "--client async --in-flight 8 --rtt 60ms --set arrival=poisson --set burst=8";
 
 #[test]
@@ -329,72 +329,78 @@ fn limit_is_tested_with_a_seed_that_fails() {
 }
 
 #[test]
-fn advised_duration_samples_the_tail() {
-    let sandbox = Sandbox::new();
-    let load = format!("{RARE_QUEUES} --slo p99.9<250ms");
-    let capacity = |duration: &str, code| {
-        json(
-            &sandbox,
-            &format!("capacity {load} --rate 25 --duration {duration} --strict"),
-            code,
-        )
-    };
-    let for_an_hour = |found: &Value| {
-        let rate = number(&found["max_rate_per_second"]);
-        run(
-            &sandbox,
-            &format!("sim {load} --rate {rate} --duration 1h --seed 100"),
-        )
-    };
-    let short = capacity("3s", 1);
-    for_an_hour(&short).expect(1);
-    let notes = short["notes"].to_string();
-    let (_, advice) = notes.split_once("may miss it; use --duration ").unwrap();
-    let (duration, _) = advice.split_once(',').unwrap();
-    for_an_hour(&capacity(duration, 0)).expect(0);
+fn limit_of_mixed_groups_is_the_upgrade_that_gains_most() {
+    let text = "[[publishers]]\nname = 'a'\nclient = 'sync'\narrival = 'poisson'\nrate_per_second = 50\n\
+                [[publishers]]\nname = 'b'\ncount = 4\nclient = 'async'\narrival = 'poisson'\nrate_per_second = 2000";
+    let sandbox = Sandbox::with(&[("s.toml", text)]);
+    // Faster CPUs gain a third here, and a second message in flight for the sync publisher three quarters.
+    let command =
+        "capacity s.toml --rtt 2ms --slo p99<20ms --nodes 1 --cores 2 --set cluster.cpu_speed=2";
+    assert_eq!(json(&sandbox, command, 0)["limited_by"], "window");
 }
 
 #[test]
-fn no_study_confirms_the_maximum_of_random_arrivals() {
-    for study in [
-        "tune",
-        "tune --vary rtt=5ms,10ms",
-        "capacity --flow 5 --rtt 10ms",
-        "plan --quick --max-age 1h",
+fn tune_does_not_explain_its_choice_by_scatter() {
+    let sandbox = Sandbox::new();
+    let tuned = json(&sandbox, "tune --publishers 2", 0);
+    let best = &tuned["recommended"];
+    let sustained = |flow: &str| {
+        let command = format!(
+            "sim --publishers 2 --duration 3s --flow {flow} --outstanding-acks {}",
+            best["outstanding_acks"]
+        );
+        number(&json(&sandbox, &command, 0)["throughput"]["messages_per_second"])
+    };
+    let reason = tuned["reason"].as_str().unwrap();
+    let (slower, _) = reason.split_once(" gives up more than 5 %").unwrap();
+    let slower = slower.strip_prefix("flow ").unwrap();
+    assert!(
+        sustained(slower) < 0.95 * sustained(&best["flow"].to_string()),
+        "{reason}"
+    );
+}
+
+#[test]
+fn windows_do_not_hide_an_overloaded_server() {
+    // The disk syncs 327 messages a second.
+    let server = "--nodes 1 --disk gp3 --set disk.sync=always";
+    for load in [
+        "--client sync --publishers 100 --set arrival=poisson --set burst=100 --duration 5m",
+        "--client async --publishers 8 --in-flight 4000 --set ack_timeout=5m --set arrival=poisson --set burst=50 --duration 2m",
+        "--client async --in-flight 4000 --set ack_timeout=1m --duration 15s",
+        // On real servers, a permanent fault begins a little after the load.
+        "--client async --in-flight 4000 --set ack_timeout=1m --duration 15s --set faults=[{action='slow',delay='1ms',from='1ms'}]",
     ] {
-        for (arrival, slo, warns) in [
-            ("poisson", "max", true),
-            ("poisson", "p99", false),
-            ("constant", "max", false),
-        ] {
-            let command = format!(
-                "{study} --rate 500 --duration 2s --set arrival={arrival} --slo {slo}<100ms"
-            );
-            let out = run(&Sandbox::new(), &command).expect(0).out;
-            let answer = out.lines().next().unwrap();
-            assert_eq!(
-                answer.contains("tail-not-sampled"),
-                warns,
-                "{command}: {out}"
-            );
+        for (rate, is_overloaded) in [(285, false), (400, true)] {
+            let command = format!("sim {server} {load} --rate {rate} --seeds 1..5");
+            let result = json(&Sandbox::new(), &command, is_overloaded.into());
+            for run in result["runs"].as_array().unwrap() {
+                assert_eq!(
+                    run["warnings"].to_string().contains("load-not-carried"),
+                    is_overloaded,
+                    "{command}"
+                );
+            }
         }
     }
 }
 
 #[test]
-fn need_within_the_guard_band_is_called_close() {
-    let sandbox = Sandbox::new();
-    let load = "--flow 20 --rtt 20ms --duration 2s --slo p99<100ms";
-    let max =
-        number(&json(&sandbox, &format!("capacity {load} --rate 1k"), 0)["max_rate_per_second"]);
-    for (factor, is_close) in [(1.005, true), (1.3, false)] {
-        let load = format!("{load} --rate {:.0}", factor * max);
-        let out = run(&sandbox, &format!("capacity {load} --strict"))
-            .expect(1)
-            .out;
-        assert_eq!(out.contains("This is close"), is_close, "{out}");
-        run(&sandbox, &format!("sim {load} --strict")).expect((!is_close).into());
-    }
+fn a_busy_group_keeps_its_allowance_beside_another() {
+    // The first group uses 81 % of its window, and with this seed ends nine bursts behind.
+    let group = "[[publishers]]\narrival = 'poisson'\nflow = 10\nidle_ping = '2s'";
+    let text = format!(
+        "{group}\nname = 'a'\nrate_per_second = 1600\nburst = 200\n\
+         {group}\nname = 'b'\ncount = 10\nrate_per_second = 200\nburst = 20"
+    );
+    let sandbox = Sandbox::with(&[("s.toml", &text)]);
+    let sim = "sim s.toml --rtt 10ms --duration 60s --seed 6";
+    assert!(number(&json(&sandbox, sim, 0)["groups"][0]["final_lag_ns"]) > 1e9);
+    run(
+        &sandbox,
+        &format!("{sim} --set publishers.0.rate_per_second=2300"),
+    )
+    .expect(1);
 }
 
 #[test]

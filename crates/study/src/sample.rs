@@ -402,8 +402,8 @@ fn overload(result: &RunResult) -> Option<(Status, String)> {
         && endings.any(|ending| ending.outcome == BatchOutcome::NoResponders);
     (falls_behind || have_quit || result.has_warning(Warning::LOAD_NOT_CARRIED)).then(|| {
         let totals = &result.totals;
-        // Random arrivals can exceed their nominal rate.
-        let shortfall = if achieved < offered {
+        // Random arrivals can exceed their nominal rate, and one small group may be all that falls behind.
+        let shortfall = if achieved < offered && short(achieved) != short(offered) {
             format!("{} of {}", short(achieved), rate(offered))
         } else {
             format!(

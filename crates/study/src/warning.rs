@@ -16,8 +16,11 @@ pub(crate) const REGRESSION: &str = "regression";
 /// No run of `tune` or `capacity` lasted until the load starts its second batch or sets its last header, so the answer is
 /// confirmed only for the time before that.
 pub(crate) const LOAD_PARTLY_TESTED: &str = "load-partly-tested";
-/// The runs of `tune`, `capacity` or `plan` have too few random arrivals to show a percentile that the SLO bounds, so a
-/// longer run may miss it. No run is long enough for `max`.
+/// Publishers in `tune` or `capacity` are so slow that a batch can reach the server's idle timeout, which short runs
+/// rarely show.
+pub(crate) const BATCH_MAY_EXPIRE: &str = "batch-may-expire";
+/// The runs of `tune`, `capacity` or `plan` are too short to show a percentile that the SLO bounds, so a longer run may
+/// miss it. With random arrivals or sizes, no run is long enough for `max`.
 pub(crate) const TAIL_NOT_SAMPLED: &str = "tail-not-sampled";
 /// A calibration misses the throughput of a measured setting by more than a factor of two, so it is no guide to such loads.
 pub(crate) const POOR_FIT: &str = "poor-fit";

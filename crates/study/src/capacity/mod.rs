@@ -264,6 +264,7 @@ fn survey(
     };
     let searches = range.find(evaluator, &subject, repeats)?;
     range.judge_need(evaluator, timed)?;
+    workload::warn_if_batches_may_expire(&mut evaluator.header, &timed.config);
     if let Some(max) = range.max_rate_per_second {
         let run = workload::at_rate(timed, max);
         subject
@@ -274,6 +275,7 @@ fn survey(
             .as_ref()
             .map_or(max, |top| top.throughput_per_second);
         workload::warn_if_tail_unsampled(&mut evaluator.header, &run.config, carried);
+        workload::warn_if_batches_may_expire(&mut evaluator.header, &run.config);
     }
     let next_rate = range.unguarded.map(|rate| rate / STEP);
     let full_stream = subject.full_load.zip(next_rate);

@@ -13,7 +13,7 @@ use super::resource::{Resource, double_window};
 use super::search::by_rate;
 use crate::document::rate;
 use crate::sample::Status;
-use crate::{Evaluator, StudyError};
+use crate::{Evaluator, StudyError, workload};
 
 /// A capacity of this share of the closed-loop throughput has the same limit, unless consumers set it.
 const NEAR_SATURATION: f64 = 0.8;
@@ -45,7 +45,7 @@ pub(super) fn verify(
     if is_saturated && !config.simulates_consumers() {
         return Ok(());
     }
-    let Some(overload) = Overload::find(evaluator, subject, range)? else {
+    let Some(mut overload) = Overload::find(evaluator, subject, range)? else {
         // Without a capacity, the report speaks only of the closed loop's throughput.
         if range.max_rate_per_second.is_some() && !is_saturated {
             range.bottleneck = Bottleneck::default();
@@ -57,13 +57,7 @@ pub(super) fn verify(
     };
     let bottleneck = &mut range.bottleneck;
     let named = bottleneck.limited_by;
-    let mut relief = None;
-    for resource in candidates(scenario, named) {
-        if overload.is_relieved(evaluator, &resource.doubled(&overload.scenario))? {
-            relief = Some(resource);
-            break;
-        }
-    }
+    let relief = overload.best_relief(evaluator, &candidates(scenario, named))?;
     let at = rate(overload.rate);
     match relief {
         Some(_) if relief == named => {}
@@ -138,6 +132,51 @@ impl Overload {
             }
         }
         Ok(None)
+    }
+
+    /// The first of `resources` whose upgrade carries the load. The closed loop cannot rank them for several groups, so
+    /// their load is raised until only one is left.
+    fn best_relief(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        resources: &[Resource],
+    ) -> Result<Option<Resource>, StudyError> {
+        let mut reliefs = self.reliefs(evaluator, resources)?;
+        for _ in 0..MAX_RAISES {
+            if reliefs.len() < 2 {
+                break;
+            }
+            let rate = self.rate * (1.0 + CLEAR_GAIN);
+            let raised = Self {
+                scenario: workload::at_rate(&self.scenario, rate),
+                rate,
+                ..*self
+            };
+            let remaining = raised.reliefs(evaluator, &reliefs)?;
+            if remaining.is_empty() {
+                break;
+            }
+            (*self, reliefs) = (raised, remaining);
+        }
+        Ok(reliefs.first().copied())
+    }
+
+    fn reliefs(
+        &self,
+        evaluator: &mut Evaluator<'_>,
+        resources: &[Resource],
+    ) -> Result<Vec<Resource>, StudyError> {
+        let mut reliefs = Vec::new();
+        for &resource in resources {
+            let is_rival =
+                self.scenario.config.publishers.len() > 1 && resource != Resource::RoundTrip;
+            if (reliefs.is_empty() || is_rival)
+                && self.is_relieved(evaluator, &resource.doubled(&self.scenario))?
+            {
+                reliefs.push(resource);
+            }
+        }
+        Ok(reliefs)
     }
 
     fn is_relieved(

@@ -192,7 +192,7 @@ impl Capacity {
             document.details.extend(detail);
         };
         if range.need_met == Some(false) {
-            warn(Some(NEED_NOT_MET), self.near_miss());
+            warn(Some(NEED_NOT_MET), None);
         }
         if range
             .warnings
@@ -233,22 +233,6 @@ impl Capacity {
                 )),
             );
         }
-    }
-
-    /// Says so if the need lies between the confirmed maximum and every rate that is known to be too high.
-    fn near_miss(&self) -> Option<String> {
-        let range = &self.findings.range;
-        let [_, high] = range.max_rate_interval?;
-        let too_high = range
-            .lowest_failure()
-            .map_or(high, |probe| probe.rate_per_second.min(high));
-        let (need, max) = self.need_per_second.zip(range.max_rate_per_second)?;
-        (max < need && need < too_high).then(|| {
-            format!(
-                "This is close: {} may pass in most runs, but it is too near the limit to be confirmed.",
-                rate(need)
-            )
-        })
     }
 
     fn answer(&self, max: f64) -> String {

@@ -4,9 +4,7 @@
 
 use tidegate_core::machine::Time;
 use tidegate_core::units::Span;
-use tidegate_scenario::{
-    Arrival, ClientKind, Config, ProfileName, Publishers, ServerSettings, Spec,
-};
+use tidegate_scenario::{ClientKind, Config, ProfileName, Publishers, ServerSettings, Spec};
 
 use super::checks::UnmetLimit;
 use super::problem::Problem;
@@ -14,12 +12,11 @@ use super::schedule::{self, Variation};
 use crate::document::nanoseconds;
 use crate::outage::MIN_REPLICAS;
 use crate::tune::setting::{ACK_TIMEOUTS, PING_INTERVALS};
+use crate::workload::{ends_with_burst, longest_gap};
 use crate::{StudyError, workload};
 
 /// An idle publisher pings after this share of the server's timeout, so that two pings may be late.
 const IDLE_PING_SHARE: f64 = 0.3;
-/// One gap between Poisson arrivals in 500 million is longer than this many mean intervals.
-const LONGEST_POISSON_GAP: f64 = 20.0;
 /// The upper bound of `server.batch_idle_timeout`.
 const MAX_IDLE_TIMEOUT: Time = Time::from_secs(24 * 3_600);
 /// nats-server's limits on open atomic batches, unless the limits for all batches are configured.
@@ -44,18 +41,11 @@ pub(super) fn apply(problem: &mut Problem) -> Result<(), StudyError> {
     Ok(problem.scenario.apply_set(&changes)?)
 }
 
-/// Whether every batch ends with the burst that opened it, so that it neither idles nor waits for its flow to fill.
-pub(super) const fn ends_with_burst(group: &Publishers) -> bool {
-    // The `messages` of a single fast batch are only the length of the run.
-    let has_batch_size = group.batches != 1 || group.client.is_atomic();
-    has_batch_size && group.burst.is_multiple_of(group.messages)
-}
-
 /// Whether the group's batches can reach the server's default idle timeout between two messages, at the lowest rate.
 pub(super) fn may_idle(problem: &Problem, group: &Publishers, variation: &Variation) -> bool {
     let default = ServerSettings::default().batch_idle_timeout;
     let timeout = default.min(server(&problem.scenario.config).batch_idle_timeout);
-    longest_gap(group, variation) > problem.target * timeout.0.as_secs_f64()
+    longest_gap(group, variation.quiet) > problem.target * timeout.0.as_secs_f64()
 }
 
 /// Whether some batches stay open only because their messages arrive often enough.
@@ -150,20 +140,6 @@ fn of_publishers(scenario: &Spec) -> Vec<String> {
     changes
 }
 
-/// The longest time between two messages of an open batch, in seconds.
-fn longest_gap(group: &Publishers, variation: &Variation) -> f64 {
-    if !group.client.commits() || ends_with_burst(group) {
-        return 0.0;
-    }
-    let rate = variation.quiet * group.rate_per_second.unwrap_or(1.0);
-    let interval = f64::from(group.burst) / rate;
-    if group.arrival == Arrival::Poisson {
-        LONGEST_POISSON_GAP * interval
-    } else {
-        interval
-    }
-}
-
 /// The longest time for which any open batch gets neither a message nor a ping, in seconds.
 fn longest_silence(problem: &Problem) -> f64 {
     let silences = problem
@@ -172,7 +148,7 @@ fn longest_silence(problem: &Problem) -> f64 {
         .filter(|((group, _), _)| group.client.commits())
         .map(|((group, variation), written)| {
             let pauses = written.pauses.iter().map(|it| it.span.0.as_secs_f64());
-            let mut gap = pauses.fold(longest_gap(group, variation), f64::max);
+            let mut gap = pauses.fold(longest_gap(group, variation.quiet), f64::max);
             if !ends_with_burst(group) {
                 gap = gap.max(schedule::longest_lull(written));
             }

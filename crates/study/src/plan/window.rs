@@ -13,8 +13,8 @@ use tidegate_core::machine::Time;
 use tidegate_scenario::{Arrival, Publishers};
 
 use super::problem::Problem;
-use super::settings::ends_with_burst;
 use crate::tune::setting::MAX_OUTSTANDING_ACKS;
+use crate::workload::ends_with_burst;
 use crate::{bisect, workload};
 
 /// The share of the SLO, after the round trip, that a message may spend waiting for its flow to fill.

@@ -205,6 +205,7 @@ pub(super) fn complete(
             }
             let late_events = LateEvents::unreached(&one.scenario);
             late_events.warn_if_unreached(&mut evaluator.header, &studied, run_length.rate());
+            workload::warn_if_batches_may_expire(&mut evaluator.header, &studied.config);
             one.full_load = FullLoad::of(&one.scenario, &studied);
             one.scenario = studied;
         }

@@ -195,6 +195,7 @@ impl Review {
         evaluator: &mut Evaluator<'_>,
         search: &mut Search,
     ) -> Result<(), StudyError> {
+        workload::warn_if_batches_may_expire(&mut evaluator.header, &search.scenario.config);
         self.confirm_best(evaluator, search)?;
         self.client_bugs = search.client_bugs(evaluator)?;
         if let Some(best) = self.confirmed {
@@ -204,7 +205,7 @@ impl Review {
                 &search.scenario,
                 throughput,
             );
-            let run = &search.scenario.config;
+            let run = &best.apply(&search.scenario).config;
             workload::warn_if_tail_unsampled(&mut evaluator.header, run, throughput);
             for setting in BTreeSet::from([best, search.baselines[0]]) {
                 search.measure_loss(evaluator, setting)?;

@@ -141,10 +141,23 @@ fn drawback(search: &Search, best: &Candidate, other: &Candidate) -> Option<Stri
             let headroom = Margin::NONE.with_factor(Stress::Load, 1.0 + HEADROOM);
             shortfall(search, other, headroom, Stress::Load)
         }
-        Status::Ok if !search.is_open_loop() && !search.confirmed().accepts(other) => format!(
-            "gives up more than {:.0} % of the best throughput",
-            THROUGHPUT_SLACK * 100.0
-        ),
+        Status::Ok if !search.is_open_loop() && !search.confirmed().accepts(other) => {
+            // The fastest of many settings was also lucky, and most of the others have run only once.
+            let (fastest, _) = search
+                .confirmed()
+                .fastest()?
+                .summary
+                .throughput_per_second?
+                .bounds();
+            let (_, own) = other.summary.throughput_per_second?.bounds();
+            if own >= fastest * (1.0 - THROUGHPUT_SLACK) {
+                return None;
+            }
+            format!(
+                "gives up more than {:.0} % of the best throughput",
+                THROUGHPUT_SLACK * 100.0
+            )
+        }
         Status::Ok if !is_slower => return None,
         Status::Ok if other.setting.window.size() < best.setting.window.size() => {
             "makes messages wait for room in the window".to_owned()

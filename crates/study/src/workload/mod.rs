@@ -3,6 +3,7 @@
 mod count;
 mod description;
 mod full_load;
+mod idle;
 mod late_events;
 mod length;
 mod rate;
@@ -16,6 +17,7 @@ use tidegate_scenario::{Arrival, Config, Fault, FaultAction, PayloadSize, Publis
 pub(crate) use self::count::{message_count, sustain_all_groups};
 pub(crate) use self::description::{ACK_LATENCY, describe, latency_name};
 pub(crate) use self::full_load::{FullLoad, imitate_expiry};
+pub(crate) use self::idle::{ends_with_burst, longest_gap, warn_if_batches_may_expire};
 pub(crate) use self::late_events::LateEvents;
 pub(crate) use self::length::{
     MAX_SIM_LENGTH, MIN_PUBLISHER_RATE, ending_at, has_given_length, lacks_length, lasting, length,
